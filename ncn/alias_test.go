@@ -13,22 +13,22 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// aliases is an inventory that knows each node by a second name, as SLS does: ncn-w001-nmn.
-type aliases struct{ lifecycle.Inventory }
+// aliasInventory is an inventory that knows each node by a second name, as SLS does: ncn-w001-nmn.
+type aliasInventory struct{ lifecycle.Inventory }
 
-func (a aliases) Node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (a aliasInventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	return a.Inventory.Node(ctx, strings.TrimSuffix(name, "-nmn"))
 }
 
 func siteWithAliases(w *fakes.Cluster) *ncn.Site {
 	site := w.Site()
-	site.Inventory = aliases{site.Inventory}
+	site.Inventory = aliasInventory{site.Inventory}
 	return site
 }
 
 // I6: a node under another name is locked by the run that drives it.
 func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site := siteWithAliases(w)
 		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
@@ -46,7 +46,7 @@ func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
 
 // Target, backup, cordon and errors have the inventory's name of the node, whichever was typed.
 func TestPlanHasTheInventorysName(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		site := siteWithAliases(w)
 		var hooked string
 		p, err := site.Host("ncn-w001-nmn").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Before("drain", func(host string) []lifecycle.Step {
@@ -67,7 +67,7 @@ func TestPlanHasTheInventorysName(t *testing.T) {
 }
 
 func TestHostsRefuseTwoNamesOfOneNode(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site := siteWithAliases(w)
 		_, err := site.Hosts(t.Context(), "ncn-w001", "ncn-w002", "ncn-w001-nmn")
 		require.ErrorIs(t, err, lifecycle.Invalid)
@@ -80,7 +80,7 @@ func TestHostsRefuseTwoNamesOfOneNode(t *testing.T) {
 
 // A rollout takes a node under its own name only, else it would rebuild it once for each name.
 func TestRolloutRefusesAliases(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site := siteWithAliases(w)
 		r := rollout.Rollout{
 			ID: "r1", Hosts: []string{"ncn-w001", "ncn-w001-nmn"}, Policy: rollout.Policy{Width: 1, Budget: rollout.Budget{Total: rollout.Amount{Count: 2}}},

@@ -21,11 +21,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// files are what is on a node: by path, the content, or where a symbolic link leads.
-type files map[string]string
+// fileContents maps the paths of files on a node to their content, or to the target of a symbolic link.
+type fileContents map[string]string
 
-// plant puts files on a node, and takes everything else away that a backup of any role would find.
-func plant(t *testing.T, m *fakes.Machine, all files) {
+// writeNodeFiles writes files on a node, and removes all other files that a backup of any role would include.
+func writeNodeFiles(t *testing.T, m *fakes.Machine, all fileContents) {
 	t.Helper()
 	for _, dir := range []string{"/root/.ssh", "/root/.config", "/var/log/cray", "/etc/sysconfig", "/etc/ceph", "/var/lib/ceph"} {
 		for _, name := range slices.Backward(m.Files(dir)) {
@@ -34,24 +34,24 @@ func plant(t *testing.T, m *fakes.Machine, all files) {
 	}
 	for name, data := range all {
 		f := fakes.File{Mode: 0o600, Data: []byte(data), UID: 167, GID: 167, ModTime: time.Now()}
-		if link, ok := cutLink(data); ok {
+		if link, ok := parseSymlink(data); ok {
 			f = fakes.File{Mode: fs.ModeSymlink | 0o777, Link: link, ModTime: time.Now()}
 		}
 		require.NoError(t, m.Put("/"+name, f))
 	}
 }
 
-func cutLink(data string) (string, bool) {
+func parseSymlink(data string) (string, bool) {
 	if len(data) > 3 && data[:3] == "-> " {
 		return data[3:], true
 	}
 	return "", false
 }
 
-// planted reads the same files again.
-func planted(t *testing.T, m *fakes.Machine, all files) files {
+// readNodeFiles reads the given paths from a node.
+func readNodeFiles(t *testing.T, m *fakes.Machine, all fileContents) fileContents {
 	t.Helper()
-	got := files{}
+	got := fileContents{}
 	for name := range all {
 		f, err := m.Lstat("/" + name)
 		require.NoError(t, err, name)
@@ -69,7 +69,7 @@ func planted(t *testing.T, m *fakes.Machine, all files) files {
 // The files of a node of each role are restored unchanged; missing optional files are listed; missing required files refuse the
 // backup by its name.
 func TestBackupContents(t *testing.T) {
-	sat := files{
+	sat := fileContents{
 		"root/.config/sat/sat.toml": "[general]\n", "root/.config/sat/tokens/api.json": "{}", "root/.config/sat/s3_access_key": "a",
 		"root/.config/sat/s3_secret_key": "s", "var/log/cray/sat/sat.log": "sat bootsys\n",
 		"etc/cray/kubernetes/encryption/default.yaml": "identity",
@@ -79,38 +79,38 @@ func TestBackupContents(t *testing.T) {
 		"root/.config/sat/s3_access_key", "root/.config/sat/s3_secret_key", "root/.config/sat/sat.toml", "root/.config/sat/tokens",
 		"var/log/cray/sat/sat.log",
 	}
-	lan := files{"etc/sysconfig/network/ifcfg-lan0": "BOOTPROTO='static'\n"}
-	ceph := files{
+	lan := fileContents{"etc/sysconfig/network/ifcfg-lan0": "BOOTPROTO='static'\n"}
+	ceph := fileContents{
 		"etc/ceph/ceph.conf": "[global]\n", "etc/ceph/ceph.client.admin.keyring": "[client.admin]\n",
 		"var/lib/ceph/fsid/osd.0/keyring": "[osd.0]\n", "var/lib/ceph/fsid/osd.0/block": "-> /dev/ceph-block-0/osd-block-0",
 		"var/lib/ceph/fsid/config": "-> /etc/ceph/ceph.conf", "var/lib/ceph/fsid/home": "-> ../fsid/osd.0",
 	}
 	for name, c := range map[string]struct {
 		node   string
-		files  files
-		other  files // is on the node, and is nothing that is kept
+		files  fileContents
+		other  fileContents // is on the node, and is nothing that is kept
 		absent []string
 		says   string // why there is no backup
 	}{
 		"master":                           {node: "ncn-m002", files: sat, other: lan},
-		"master, before the first sat":     {node: "ncn-m002", absent: satPaths, other: files{"root/.ssh/id_rsa": "k"}},
-		"master, some of it":               {node: "ncn-m002", files: files{"root/.config/sat/sat.toml": "t"}, absent: slices.DeleteFunc(slices.Clone(satPaths), func(p string) bool { return path.Base(p) == "sat.toml" })},
-		"ncn-m001":                         {node: "ncn-m001", files: merged(sat, lan)},
+		"master, before the first sat":     {node: "ncn-m002", absent: satPaths, other: fileContents{"root/.ssh/id_rsa": "k"}},
+		"master, some of it":               {node: "ncn-m002", files: fileContents{"root/.config/sat/sat.toml": "t"}, absent: slices.DeleteFunc(slices.Clone(satPaths), func(p string) bool { return path.Base(p) == "sat.toml" })},
+		"ncn-m001":                         {node: "ncn-m001", files: mergeFiles(sat, lan)},
 		"ncn-m001, only its link":          {node: "ncn-m001", files: lan, absent: satPaths},
 		"ncn-m001, without its link":       {node: "ncn-m001", files: sat, says: `the required path "etc/sysconfig/network/ifcfg-lan0" does not exist on the node`},
-		"worker":                           {node: "ncn-w001", files: files{"root/.ssh/id_ed25519": "k", "root/.ssh/authorized_keys": "ops"}, other: sat},
+		"worker":                           {node: "ncn-w001", files: fileContents{"root/.ssh/id_ed25519": "k", "root/.ssh/authorized_keys": "ops"}, other: sat},
 		"worker, without keys":             {node: "ncn-w001", other: sat, says: `the required path "root/.ssh" does not exist on the node`},
 		"storage":                          {node: "ncn-s001", files: ceph, other: sat},
-		"storage, without its state":       {node: "ncn-s001", files: files{"etc/ceph/ceph.conf": "c"}, says: `the required path "var/lib/ceph" does not exist on the node`},
-		"storage, without its keys":        {node: "ncn-s001", files: files{"var/lib/ceph/x": "x"}, says: `the required path "etc/ceph" does not exist on the node`},
-		"storage, with a link out of it":   {node: "ncn-s001", files: merged(ceph, files{"var/lib/ceph/x": "-> /root/.ssh/id_rsa"}), says: "backup.LinksTo"},
-		"worker, with a link like storage": {node: "ncn-w001", files: files{"root/.ssh/config": "-> /etc/ceph/ceph.conf"}, says: "backup.LinksTo"},
+		"storage, without its state":       {node: "ncn-s001", files: fileContents{"etc/ceph/ceph.conf": "c"}, says: `the required path "var/lib/ceph" does not exist on the node`},
+		"storage, without its keys":        {node: "ncn-s001", files: fileContents{"var/lib/ceph/x": "x"}, says: `the required path "etc/ceph" does not exist on the node`},
+		"storage, with a link out of it":   {node: "ncn-s001", files: mergeFiles(ceph, fileContents{"var/lib/ceph/x": "-> /root/.ssh/id_rsa"}), says: "backup.LinksTo"},
+		"worker, with a link like storage": {node: "ncn-w001", files: fileContents{"root/.ssh/config": "-> /etc/ceph/ceph.conf"}, says: "backup.LinksTo"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 2, Workers: 1, Storage: 1})
 				site, m := w.Site(), w.Machine(c.node)
-				plant(t, m, merged(c.files, c.other))
+				writeNodeFiles(t, m, mergeFiles(c.files, c.other))
 				err := ncn.Backup(t.Context(), site.Host(c.node))
 				if c.says != "" {
 					require.ErrorIs(t, err, lifecycle.Precondition)
@@ -133,17 +133,17 @@ func TestBackupContents(t *testing.T) {
 					require.NotContains(t, c.other, e.Path)
 				}
 
-				plant(t, m, nil)
+				writeNodeFiles(t, m, nil)
 				m.SetService("ceph.target", false)
 				require.NoError(t, ncn.Restore(t.Context(), site.Host(c.node)))
-				require.Empty(t, cmp.Diff(merged(c.files), planted(t, m, c.files)))
+				require.Empty(t, cmp.Diff(mergeFiles(c.files), readNodeFiles(t, m, c.files)))
 			})
 		})
 	}
 }
 
-func merged(all ...files) files {
-	sum := files{}
+func mergeFiles(all ...fileContents) fileContents {
+	sum := fileContents{}
 	for _, one := range all {
 		for name, data := range one {
 			sum[name] = data
@@ -159,7 +159,7 @@ func TestBackupPaths(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 		site := w.Site()
 		host, m := site.Host("ncn-w001"), w.Machine("ncn-w001")
-		plant(t, m, files{"root/.ssh/id_rsa": "k", "opt/site/a": "a", "srv/b": "b"})
+		writeNodeFiles(t, m, fileContents{"root/.ssh/id_rsa": "k", "opt/site/a": "a", "srv/b": "b"})
 		for _, bad := range []string{"", "/", "//", ".", "../etc", "opt/../.."} {
 			err := ncn.Backup(t.Context(), host, ncn.Paths(bad))
 			require.ErrorIs(t, err, lifecycle.Invalid, "%q", bad)
@@ -214,10 +214,10 @@ func TestSiteBackupOptions(t *testing.T) {
 	})
 }
 
-// keyring hands out one private key.
-type keyring struct{ key string }
+// privateKeyCredentials hands out one private key.
+type privateKeyCredentials struct{ key string }
 
-func (k keyring) Credential(context.Context, string) (lifecycle.Credential, error) {
+func (k privateKeyCredentials) Credential(context.Context, string) (lifecycle.Credential, error) {
 	return lifecycle.Credential{Password: lifecycle.NewSecret(k.key)}, nil
 }
 
@@ -234,7 +234,7 @@ func TestSealedBackups(t *testing.T) {
 		host := site.Host("ncn-w001")
 		keys := readFile(t, w, "/root/.ssh/authorized_keys")
 		site.Backups = agecrypt.New(w.Backups(), sealing)
-		err := rebuild(t.Context(), w, site, nil)
+		err := planAndRunRebuild(t.Context(), w, site, nil)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "backup.AcceptSealed")
 		require.Equal(t, 1, m.Generation())
@@ -246,11 +246,11 @@ func TestSealedBackups(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "cannot be opened")
 
-		sealing.Identities = keyring{key.String()}
+		sealing.Identities = privateKeyCredentials{key.String()}
 		site.Backups, site.BackupOptions = agecrypt.New(w.Backups(), sealing), nil
 		require.NoError(t, ncn.Restore(t.Context(), host))
 		require.Equal(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))
-		require.NoError(t, rebuild(t.Context(), w, site, nil))
+		require.NoError(t, planAndRunRebuild(t.Context(), w, site, nil))
 		require.Equal(t, 2, m.Generation())
 		require.Equal(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))
 	})
@@ -259,8 +259,8 @@ func TestSealedBackups(t *testing.T) {
 // Other programs that read backups need BackupOptionsOf: the backup of a storage node contains links to its disks, for example.
 func ExampleSite_BackupOptionsOf() {
 	ctx := context.Background()
-	w := quick(fakes.Layout{Release: fakes.CSM12, Storage: 1})
-	site := impatient(w.Site())
+	w := newFastCluster(fakes.Layout{Release: fakes.CSM12, Storage: 1})
+	site := withShortWaits(w.Site())
 	site.BackupOptions = []backup.Option{backup.AllowSetID("opt/site")}
 	_ = w.Machine("ncn-s001").Put("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")})
 	_ = w.Machine("ncn-s001").Put("/var/lib/ceph/osd/block", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"})
@@ -292,13 +292,13 @@ func TestPathsOverlap(t *testing.T) {
 	}
 }
 
-// tarSays is a Runner whose tar fails with these words, as GNU tar does.
-type tarSays struct {
+// failingTarRunner is a Runner whose tar fails with a given message of GNU tar.
+type failingTarRunner struct {
 	lifecycle.Runner
 	words string
 }
 
-func (r tarSays) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r failingTarRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if cmd.Name != "ncn.backup" {
 		return r.Runner.Run(ctx, node, cmd)
 	}
@@ -315,7 +315,7 @@ func TestBackupOfFilesInUse(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 			site := w.Site()
-			site.Exec = tarSays{site.Exec, words}
+			site.Exec = failingTarRunner{site.Exec, words}
 			err := ncn.Backup(t.Context(), site.Host("ncn-w001"))
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, "stop what writes them first")

@@ -15,30 +15,30 @@ import (
 // TestRecovery in fakes/sim has found these sequences.
 
 func TestRebuildNamesTheRunThatHoldsTheLease(t *testing.T) {
-	onPatients(t, func(t *testing.T, p *patient) {
+	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
 		run := stopVerbAfter(t, "lock", ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
 		var locked *lifecycle.LockedError
-		require.ErrorAs(t, p.elsewhere().requireRefused(ncn.Rebuild), &locked)
+		require.ErrorAs(t, p.withOtherJournal().requireRefused(ncn.Rebuild), &locked)
 		require.Equal(t, run, locked.Run)
 	}, "ncn-m002", "ncn-s002")
 }
 
 func TestRebuildTakesOverTheDrainOfAnotherJournal(t *testing.T) {
-	onKubeRoles(t, func(t *testing.T, p *patient) {
-		p.write("mine")
-		p.do(ncn.Drain)
-		p.elsewhere().do(ncn.Rebuild)
+	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
+		p.mustRunVerbs(ncn.Drain)
+		p.withOtherJournal().mustRunVerbs(ncn.Rebuild)
 		p.requireInService("mine")
 	})
 }
 
 func TestResumedRebuildRestoresNoOutdatedLabel(t *testing.T) {
 	for _, step := range []string{"identify", "backup", "wipe", "power-off"} {
-		onKubeRoles(t, func(t *testing.T, p *patient) {
+		runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
 			p.Kubernetes().ChangeNode(p.name, func(n *kube.Node) { n.Labels["pool"] = "today" })
 			require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
-			require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+			require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 			n, _ := p.Kubernetes().Node(p.name)
 			require.Equal(t, "today", n.Labels["pool"])
 		})
@@ -46,14 +46,14 @@ func TestResumedRebuildRestoresNoOutdatedLabel(t *testing.T) {
 }
 
 func TestChoiceOfTheCurrentFilesRemovesNoBackup(t *testing.T) {
-	onKubeRoles(t, func(t *testing.T, p *patient) {
+	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
 		p.site.Retain = &backup.Keep{Last: 1}
-		p.write("old")
-		p.reinstall()
-		p.write("new")
-		require.NoError(t, p.try(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
+		p.writeFile("old")
+		p.reinstallWithoutRestore()
+		p.writeFile("new")
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
 		p.requireInService("new")
-		require.Contains(t, p.backedUp(), "old")
+		require.Contains(t, p.readBackedUpFiles(), "old")
 	})
 }
 
@@ -61,13 +61,13 @@ func TestChoiceOfTheCurrentFilesRemovesNoBackup(t *testing.T) {
 func TestChoiceOfIncompleteFilesForbidsNoLaterRebuild(t *testing.T) {
 	for _, choice := range []string{ncn.CurrentFiles, ncn.NoFiles} {
 		for _, first := range []verb{ncn.Rebuild, ncn.Restore} {
-			onPatients(t, func(t *testing.T, p *patient) {
-				p.write("old")
-				p.reinstall()
-				p.write("new")
-				require.NoError(t, p.try(first, ncn.FromBackup(choice)))
-				p.write("newer")
-				p.do(ncn.Rebuild, ncn.Rebuild)
+			runOnNodes(t, func(t *testing.T, p *nodeFixture) {
+				p.writeFile("old")
+				p.reinstallWithoutRestore()
+				p.writeFile("new")
+				require.NoError(t, p.runVerb(first, ncn.FromBackup(choice)))
+				p.writeFile("newer")
+				p.mustRunVerbs(ncn.Rebuild, ncn.Rebuild)
 				p.requireInService("newer")
 			}, "ncn-m001")
 		}
@@ -75,51 +75,51 @@ func TestChoiceOfIncompleteFilesForbidsNoLaterRebuild(t *testing.T) {
 }
 
 func TestStorageNodeIsOfferedOnlyFilesThatCephCanStartWith(t *testing.T) {
-	onPatients(t, func(t *testing.T, p *patient) {
-		p.write("old")
-		p.reinstall()
-		p.write("new")
-		p.do(ncn.Backup)
+	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("old")
+		p.reinstallWithoutRestore()
+		p.writeFile("new")
+		p.mustRunVerbs(ncn.Backup)
 		all, err := backup.List(t.Context(), p.Backups(), p.name)
 		require.NoError(t, err)
 		partial, whole := all[0].Prefix, all[1].Prefix
-		require.Equal(t, []string{whole}, p.requireChoice(ncn.Rebuild))
+		require.Equal(t, []string{whole}, p.requireBackupChoice(ncn.Rebuild))
 		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)), lifecycle.Precondition)
 		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.FromBackup(partial)), lifecycle.Precondition)
-		require.NoError(t, p.try(ncn.Rebuild, ncn.FromBackup(whole)))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.FromBackup(whole)))
 		p.requireInService("old")
 	}, "ncn-s002")
 }
 
 func TestFileWrittenToAWipedStorageNodeIsSaved(t *testing.T) {
-	onPatients(t, func(t *testing.T, p *patient) {
+	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
 		run := stopVerbAfter(t, "wipe", ncn.Rebuild, p.site.Host(p.name), ncn.Storage)
-		p.write("today")
+		p.writeFile("today")
 		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
-		p.do(ncn.Reboot)
-		require.Contains(t, p.backedUp(), "today")
+		p.mustRunVerbs(ncn.Reboot)
+		require.Contains(t, p.readBackedUpFiles(), "today")
 	}, "ncn-s002")
 }
 
 func TestLateResumeRestoresNothingOverAnEdit(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.write("old")
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("old")
 		run := stopVerbAfter(t, "host-key", ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
 		time.Sleep(halfAYear)
-		p.write("new")
+		p.writeFile("new")
 		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
-		require.Equal(t, "new", p.read())
+		require.Equal(t, "new", p.readFile())
 	})
 }
 
 func TestDeadStorageNodeKeepsCephFilesThatAreNewerThanItsBackup(t *testing.T) {
-	onPatients(t, func(t *testing.T, p *patient) {
-		p.write("old")
-		p.do(ncn.Backup)
-		p.write("new")
+	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("old")
+		p.mustRunVerbs(ncn.Backup)
+		p.writeFile("new")
 		require.ErrorIs(t, p.requireRefused(ncn.Rebuild, ncn.FromBackup(ncn.NoFiles)), lifecycle.Invalid)
-		p.die()
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		p.crashNode()
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		p.requireInService("new")
 	}, "ncn-s002")
 }

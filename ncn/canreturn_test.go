@@ -221,7 +221,7 @@ func TestKilledDuringTheBMCCheck(t *testing.T) {
 }
 
 func TestComputeImageIsRefused(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.AddBootImage("boot-images/"+unnamedImage, "compute-csm-1.5-6.1.86-x86_64")
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Worker, ncn.Image("boot-images", unnamedImage)), lifecycle.Precondition)
 		requireNotErased(t, w, node)
@@ -229,7 +229,7 @@ func TestComputeImageIsRefused(t *testing.T) {
 }
 
 func TestImageOfCSM13NeedsEvidence(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine(node).XName(), func(e *bss.Entry) error {
 			const dir = "s3://boot-images/k8s/0.3.599/"
 			p := bss.ParseParams(e.Params)

@@ -22,7 +22,7 @@ func (p *planner) checkConfigurationExists(ctx context.Context) error {
 	if name == "" {
 		return nil
 	}
-	if err := p.site.need(viaCFS); err != nil {
+	if err := p.site.requireTransports(viaCFS); err != nil {
 		return err
 	}
 	err := p.site.CFS.CheckConfiguration(ctx, name)
@@ -44,7 +44,7 @@ func (p *planner) desiredConfigurationStep() lifecycle.Step {
 	}
 	return lifecycle.Step{
 		ID: "desired-configuration", Effect: lifecycle.Idempotent,
-		Summary: "have CFS configure " + node.Name + " with " + name + when,
+		Summary: "configure " + node.Name + " in CFS with " + name + when,
 		Help:    "Check the node with cray cfs components describe.",
 		Done: func(ctx context.Context) (bool, error) {
 			c, err := p.site.CFS.Component(ctx, node.XName)

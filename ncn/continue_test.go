@@ -44,7 +44,7 @@ func runFailingJob(t *testing.T, w *fakes.Cluster, spec ncn.Spec, node, step str
 		}
 		return nil
 	}, nil)
-	jobs := jobsOf(w.Site())
+	jobs := newJobService(w.Site())
 	require.Equal(t, lifecycle.Failed, lifecycle.StateOf(jobs.Run(t.Context(), spec, job.WithID("job"))))
 	w.OnCall(nil, nil)
 	return jobs
@@ -58,7 +58,7 @@ func continueJob(t *testing.T, jobs *job.Service) {
 
 func TestUpgradeGoesOnAfterItsFailedHostWasRepaired(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpUpgrade, ncn.OpRebuild} {
-		inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 			spec := upgradeSpec(threeWorkers...)
 			spec.Op, spec.StorageImage = op, nil
 			jobs := runFailingJob(t, w, spec, "ncn-w001", "power-off")
@@ -72,7 +72,7 @@ func TestUpgradeGoesOnAfterItsFailedHostWasRepaired(t *testing.T) {
 // The node runs the right image all the time, which proves no rebuild.
 func TestContinueRebuildsAFailedNodeWithANewPlan(t *testing.T) {
 	for _, step := range []string{"backup", "power-off"} {
-		inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 			spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: threeWorkers[:2], Role: ncn.Worker}
 			jobs := runFailingJob(t, w, spec, "ncn-w001", step)
 			continueJob(t, jobs)
@@ -90,7 +90,7 @@ func TestContinueRebuildsAFailedNodeWithANewPlan(t *testing.T) {
 }
 
 func TestContinueDoesNotAcceptANodeWithoutItsFiles(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		m := w.Machine("ncn-w001")
 		require.NoError(t, m.Put("/root/.ssh/config", fakes.File{Mode: 0o600, Data: []byte("mine")}))
 		continueJob(t, runFailingJob(t, w, upgradeSpec(m.Name()), m.Name(), "restore"))
@@ -101,14 +101,14 @@ func TestContinueDoesNotAcceptANodeWithoutItsFiles(t *testing.T) {
 }
 
 func TestContinueReturnsANodeThatARebootHasLeftOff(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "on" {
 				return lifecycle.Denied.Errorf("refused")
 			}
 			return nil
 		}, nil)
-		jobs := jobsOf(w.Site())
+		jobs := newJobService(w.Site())
 		require.Error(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers[:2]}, job.WithID("job")))
 		require.False(t, w.Machine("ncn-w001").Up())
 		w.OnCall(nil, nil)
@@ -132,7 +132,7 @@ func TestFailedHostIsSkipped(t *testing.T) {
 }
 
 func TestRepeatedUpgradeLeavesUpgradedNodesAlone(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		hosts := []string{"ncn-s001", "ncn-m002", "ncn-w001", "ncn-w002"}
 		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts[:3], newImages...))
 		spec := upgradeSpec(hosts...)
@@ -141,7 +141,7 @@ func TestRepeatedUpgradeLeavesUpgradedNodesAlone(t *testing.T) {
 		spec.ExpectedDisks = forecast.ExpectedDisks()
 		require.True(t, forecast.Nodes[0].UpToDate)
 		require.Empty(t, spec.ExpectedDisks["ncn-s001"])
-		require.NoError(t, jobsOf(w.Site()).Run(t.Context(), spec))
+		require.NoError(t, newJobService(w.Site()).Run(t.Context(), spec))
 		require.Equal(t, []int{2, 2, 2, 2}, listGenerations(w, hosts...))
 	})
 }
@@ -149,13 +149,13 @@ func TestRepeatedUpgradeLeavesUpgradedNodesAlone(t *testing.T) {
 func TestRebuildOfSeveralRolesHasTheOrderOfAnUpgrade(t *testing.T) {
 	w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 	hosts := []string{"ncn-m001", "ncn-w002", "ncn-w001", "ncn-m002", "ncn-s001"}
-	r, err := jobsOf(w.Site()).Preview(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole})
+	r, err := newJobService(w.Site()).Preview(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole})
 	require.NoError(t, err)
 	require.Equal(t, []string{"ncn-s001", "ncn-m002", "ncn-w002", "ncn-w001", "ncn-m001"}, r.Hosts)
 }
 
 func TestServiceWithAnotherJournalIsRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		spec, other := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}, journal.NewMemory()
 		_, err := job.New(other, ncn.Kind(w.Site())).Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid)
@@ -169,7 +169,7 @@ func TestServiceWithAnotherJournalIsRefused(t *testing.T) {
 	})
 }
 
-func siteOn(w *fakes.Cluster, node string) *ncn.Site {
+func newSiteOnNode(w *fakes.Cluster, node string) *ncn.Site {
 	site := w.Site()
 	site.LocalNode = node
 	return site
@@ -189,8 +189,8 @@ func interruptAt(t *testing.T, step string) (context.Context, lifecycle.Option) 
 func TestControllerLeavesItsOwnNodeToOthers(t *testing.T) {
 	for name, begun := range map[string]bool{"before the node's run": false, "during the node's run": true} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
-				first, own := jobsOf(siteOn(w, "ncn-m002")), jobsOf(siteOn(w, "ncn-m001"))
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+				first, own := newJobService(newSiteOnNode(w, "ncn-m002")), newJobService(newSiteOnNode(w, "ncn-m001"))
 				id, err := first.Submit(t.Context(), upgradeSpec("ncn-m001"))
 				require.NoError(t, err)
 				if begun {
@@ -203,7 +203,7 @@ func TestControllerLeavesItsOwnNodeToOthers(t *testing.T) {
 				require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
 				require.Len(t, w.Calls(), calls)
 
-				require.NoError(t, jobsOf(siteOn(w, "ncn-m003")).Drive(t.Context(), id))
+				require.NoError(t, newJobService(newSiteOnNode(w, "ncn-m003")).Drive(t.Context(), id))
 				require.Equal(t, 2, w.Machine("ncn-m001").Generation())
 			})
 		})
@@ -215,7 +215,7 @@ func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
 	for local, spec := range map[string]ncn.Spec{"ncn-m002": upgradeSpec(nineNodes[:6]...), "ncn-w001": reboot} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3})
-			own, boot := jobsOf(siteOn(w, local)), w.Machine(local).BootID()
+			own, boot := newJobService(newSiteOnNode(w, local)), w.Machine(local).BootID()
 			require.ErrorAs(t, own.Run(t.Context(), spec, job.WithID("job")), new(*ncn.SelfTargetError))
 			require.Equal(t, boot, w.Machine(local).BootID())
 			for host, state := range hostStates(t, own, "job") {
@@ -232,7 +232,7 @@ func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, before.Last, after.Last, "a server writes no records meanwhile")
 
-			require.NoError(t, jobsOf(siteOn(w, "ncn-m003")).Drive(t.Context(), "job"))
+			require.NoError(t, newJobService(newSiteOnNode(w, "ncn-m003")).Drive(t.Context(), "job"))
 			require.NotEqual(t, boot, w.Machine(local).BootID())
 		})
 	}
@@ -240,15 +240,15 @@ func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
 
 func TestRunThatIsResumedOnItsOwnNodeChangesNothingMore(t *testing.T) {
 	for _, step := range []string{"wipe", "power-off"} {
-		inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 			p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
 			ctx, dies := interruptAt(t, step)
 			require.Equal(t, lifecycle.Open, lifecycle.StateOf(w.Site().Run(ctx, p, dies)))
 			boot := w.Machine("ncn-w001").BootID()
-			require.ErrorAs(t, siteOn(w, "ncn-w001").Resume(t.Context(), p.ID), new(*ncn.SelfTargetError))
+			require.ErrorAs(t, newSiteOnNode(w, "ncn-w001").Resume(t.Context(), p.ID), new(*ncn.SelfTargetError))
 			require.Equal(t, boot, w.Machine("ncn-w001").BootID())
-			require.False(t, armed(t, w, "ncn-w001"))
+			require.False(t, isArmed(t, w, "ncn-w001"))
 		})
 	}
 }
@@ -257,13 +257,13 @@ func TestDisarmWorksWhileADeadRunHasTheNode(t *testing.T) {
 	spec := ncn.Spec{Op: ncn.OpDisarm, Hosts: []string{"ncn-w001"}}
 	for _, disarm := range []func(context.Context, *ncn.Site) error{
 		func(ctx context.Context, s *ncn.Site) error { return ncn.Disarm(ctx, s.Host("ncn-w001")) },
-		func(ctx context.Context, s *ncn.Site) error { return jobsOf(s).Run(ctx, spec) },
+		func(ctx context.Context, s *ncn.Site) error { return newJobService(s).Run(ctx, spec) },
 	} {
-		inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 			ctx, die := context.WithCancel(t.Context())
 			defer die()
 			var whileDriven atomic.Pointer[error]
-			jobs := jobsOf(w.Site()).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+			jobs := newJobService(w.Site()).With(lifecycle.WithObserver(func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventStep && e.Step == "power-off" {
 					whileDriven.Store(new(disarm(ctx, w.Site())))
 					die()
@@ -271,10 +271,10 @@ func TestDisarmWorksWhileADeadRunHasTheNode(t *testing.T) {
 			}))
 			require.Error(t, jobs.Run(ctx, ncn.Spec{Op: ncn.OpRebuild, Hosts: spec.Hosts, Role: ncn.Worker}))
 			require.ErrorAs(t, *whileDriven.Load(), new(*lifecycle.LockedError))
-			require.True(t, armed(t, w, "ncn-w001"))
+			require.True(t, isArmed(t, w, "ncn-w001"))
 
 			require.NoError(t, disarm(t.Context(), w.Site()))
-			require.False(t, armed(t, w, "ncn-w001"))
+			require.False(t, isArmed(t, w, "ncn-w001"))
 			require.ErrorAs(t, ncn.Backup(t.Context(), w.Site().Host("ncn-w001")), new(*lifecycle.LockedError))
 		})
 	}

@@ -49,7 +49,7 @@ func (s *Site) checkNotDriven(ctx context.Context, nodes []string) error {
 	return nil
 }
 
-func (r *reader) findInterruptedRun(ctx context.Context) (err error) {
+func (r *factReader) findInterruptedRun(ctx context.Context) (err error) {
 	node := r.facts.Node.Name
 	if r.facts.HeldBy, err = r.site.findOpenRun(ctx, node); err != nil || r.facts.HeldBy == "" {
 		return err

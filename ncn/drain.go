@@ -16,14 +16,14 @@ type DrainArgs struct {
 }
 
 // policyOrDefault returns the default policy if d is nil.
-func (d *DrainArgs) policy() kube.Policy {
+func (d *DrainArgs) policyOrDefault() kube.Policy {
 	if d == nil {
 		return kube.Policy{EmptyDir: true}
 	}
 	return d.Policy
 }
 
-func (d *DrainArgs) timeout(ofSite time.Duration) time.Duration {
+func (d *DrainArgs) timeoutOrDefault(ofSite time.Duration) time.Duration {
 	if d == nil || d.Seconds <= 0 {
 		return cmp.Or(max(ofSite, 0), 15*time.Minute)
 	}
@@ -33,12 +33,12 @@ func (d *DrainArgs) timeout(ofSite time.Duration) time.Duration {
 // PredictDrain reports what a drain would do with each pod of the node, and which pods would block the drain now. PredictDrain changes nothing. Options: [Draining], and a [Role].
 func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction, error) {
 	p, err := predictDrain(ctx, h, newOptions(opts))
-	return p, refused(err, "ncn.PredictDrain", h.Name)
+	return p, wrapRefusal(err, "ncn.PredictDrain", h.Name)
 }
 
 func predictDrain(ctx context.Context, h Host, o options) (*kube.Prediction, error) {
-	err := o.onlyField("Draining and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
-	if err := cmp.Or(err, h.checkSite(), h.site.need(viaKube)); err != nil {
+	err := o.checkOnlyField("Draining and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
+	if err := cmp.Or(err, h.checkSite(), h.site.requireTransports(viaKube)); err != nil {
 		return nil, err
 	}
 	o.spec.Op = OpDrain
@@ -46,7 +46,7 @@ func predictDrain(ctx context.Context, h Host, o options) (*kube.Prediction, err
 	if err := p.findNode(ctx, h.Name); err != nil {
 		return nil, err
 	}
-	if _, err := p.procedure(); err != nil {
+	if _, err := p.selectProcedure(); err != nil {
 		return nil, err
 	}
 	return p.newNode().drain.Predict(ctx)

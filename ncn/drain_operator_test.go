@@ -33,8 +33,8 @@ func TestOperatorLiftsBudget(t *testing.T) {
 	for operator, lift := range operators {
 		for name, verb := range verbs {
 			t.Run(operator+"/"+name, func(t *testing.T) {
-				inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-					never(k, "ncn-w001")
+				runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+					addBlockingBudget(k, "ncn-w001")
 					time.Sleep(time.Minute)
 					done := make(chan error, 1)
 					go func() { done <- verb(t.Context(), w.Site().Host("ncn-w001")) }()
@@ -53,8 +53,8 @@ func TestOperatorLiftsBudget(t *testing.T) {
 
 // Rook keeps a blocking budget for as long as an OSD is down.
 func TestLastingBudgetIsNamed(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-		never(k, "ncn-w001")
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		addBlockingBudget(k, "ncn-w001")
 		time.Sleep(time.Minute)
 		require.ErrorContains(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001")), "budget db-never")
 		require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)

@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-// inBubble runs f on a cluster of three of each role.
-func inBubble(t *testing.T, f func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes)) {
+// runOnFakeCluster runs f on a cluster of three of each role.
+func runOnFakeCluster(t *testing.T, f func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		f(t, w, w.Kubernetes())
@@ -32,15 +32,15 @@ func kubeNode(t *testing.T, k fakes.Kubernetes, name string) kube.Node {
 	return n
 }
 
-// never has a budget over what runs in a StatefulSet on the node that allows no disruption.
-func never(k fakes.Kubernetes, node string) {
+// addBlockingBudget adds a disruption budget that allows no eviction of the StatefulSet pods on the node.
+func addBlockingBudget(k fakes.Kubernetes, node string) {
 	k.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "user", Name: "db", Replicas: 1, On: []string{node}})
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "user", Name: "db-never"}, MaxUnavailable: "0",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
 }
 
 func TestDrainAndUncordon(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		host := w.Site().Host("ncn-w001")
 		p, err := ncn.PredictDrain(t.Context(), host)
 		require.NoError(t, err)
@@ -63,7 +63,7 @@ func TestDrainAndUncordon(t *testing.T) {
 
 // A worker that was removed from Kubernetes is out, though Kubernetes does not list it.
 func TestOutNamesRemovedNodes(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.RemoveNode("ncn-w001")
 		out, err := w.Site().Out(t.Context())
 		require.NoError(t, err)
@@ -71,16 +71,16 @@ func TestOutNamesRemovedNodes(t *testing.T) {
 	})
 }
 
-// The blocker is told within one poll, and named when the deadline is over; then the node is as it was.
+// The blocking pod is reported within one poll, and named in the error at the deadline. The node is then uncordoned.
 func TestDrainBlocked(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-		never(k, "ncn-w001")
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		addBlockingBudget(k, "ncn-w001")
 		before := kubeNode(t, k, "ncn-w001")
 		began := time.Now()
 		var told time.Duration
 		site := w.Site()
 		site.Observe = func(e lifecycle.Event) {
-			if e.Type == lifecycle.EventWait && told == 0 && contains(e.Detail, "user/db-0", "db-never", "StatefulSet/db") {
+			if e.Type == lifecycle.EventWait && told == 0 && containsAll(e.Detail, "user/db-0", "db-never", "StatefulSet/db") {
 				told = time.Since(began)
 			}
 		}
@@ -103,7 +103,7 @@ func TestDrainBlocked(t *testing.T) {
 	})
 }
 
-func contains(s string, all ...string) bool {
+func containsAll(s string, all ...string) bool {
 	for _, part := range all {
 		if !strings.Contains(s, part) {
 			return false
@@ -114,10 +114,10 @@ func contains(s string, all ...string) bool {
 
 // A rollout's error leads to the cause of each failed host.
 func TestRolloutErrorHasTheCause(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-		never(k, "ncn-w001")
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		addBlockingBudget(k, "ncn-w001")
 		drain := &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}
-		err := jobsOf(w.Site()).Run(t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Drain: drain})
+		err := newJobService(w.Site()).Run(t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Drain: drain})
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)
 		require.Equal(t, "ncn-w001", stuck.Node)
@@ -127,7 +127,7 @@ func TestRolloutErrorHasTheCause(t *testing.T) {
 
 // A run that waits until another worker can take the pods is canceled at once.
 func TestCancelWhileWaitingForRoom(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.Cordon("ncn-w002", "ops")
 		k.Cordon("ncn-w003", "ops")
 		site := w.Site()
@@ -176,7 +176,7 @@ func TestDrainRefused(t *testing.T) {
 		"an unknown node":     {nil, "ncn-w009", ncn.DrainArgs{}, lifecycle.NotFound, "ncn-w009"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 				if tt.spoil != nil {
 					tt.spoil(w, k)
 				}
@@ -195,8 +195,8 @@ func TestDrainRefused(t *testing.T) {
 
 // A rule that says why is the acknowledgement: then pods go past their budgets, and the reason is in the journal.
 func TestDrainDeletesWhereAcknowledged(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-		never(k, "ncn-w001")
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		addBlockingBudget(k, "ncn-w001")
 		k.AllowOverride("user")
 		because := "CHG-4711: the owner of user/db agreed"
 		require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001"), ncn.Draining(ncn.DrainArgs{Policy: kube.Policy{
@@ -213,7 +213,7 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 // An administrator's cordon survives the verbs, and a rebuild in which the Node is made anew; so do labels that no kubelet
 // sets.
 func TestAdministratorsCordonStays(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.Cordon("ncn-w001", "ops")
 		before := kubeNode(t, k, "ncn-w001")
 		host := w.Site().Host("ncn-w001")
@@ -236,7 +236,7 @@ func TestAdministratorsCordonStays(t *testing.T) {
 
 // The cordon of a run that is not known to be over is not taken away under it: who asks is told what to do with the run.
 func TestCordonOfAnOpenRunStays(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), "ncn-w001", kube.WithOwner("r-7")))
 		err := ncn.Uncordon(t.Context(), w.Site().Host("ncn-w001"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -247,7 +247,7 @@ func TestCordonOfAnOpenRunStays(t *testing.T) {
 
 // A program that calls kube.Drain outside a run leaves a cordon that belongs to no run: Uncordon removes it.
 func TestUncordonAfterADrainOutsideARun(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		require.NoError(t, kube.Drain(t.Context(), w.Kube(), "ncn-w001", kube.WithPolicy(kube.Policy{EmptyDir: true})))
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 		require.NoError(t, ncn.Uncordon(t.Context(), w.Site().Host("ncn-w001")))
@@ -257,7 +257,7 @@ func TestUncordonAfterADrainOutsideARun(t *testing.T) {
 
 // A cordon that an administrator made after the plan would be lost with the Node: the rebuild ends before anything is erased.
 func TestCordonAfterThePlan(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		k.Cordon("ncn-w001", "ops")
@@ -271,7 +271,7 @@ func TestCordonAfterThePlan(t *testing.T) {
 
 // The cordon that a failed rebuild left goes with the next one that succeeds.
 func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		site := w.Site()
 		run := func() error {
 			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
@@ -298,7 +298,7 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 		"the node refuses the wipe": {func(w *fakes.Cluster) {
 			w.OnCall(func(c fakes.Call) error {
 				if c.Name == "ncn.wipe-start" {
-					disk(w, extraDisk)()
+					changeDisks(w, appendExtraDisk)()
 				}
 				return nil
 			}, nil)
@@ -308,7 +308,7 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 		}, lifecycle.Denied, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
 				tt.fault(w)
@@ -322,7 +322,7 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 
 // The scheduler puts a pod that tolerates cordons back onto the node, which is the emptiest. That holds no rebuild up.
 func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "user", Name: "operator", Replicas: 1, On: []string{"ncn-w001"}, ToleratesCordon: true})
 		k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "user", Name: "ballast", Replicas: 60, On: slices.Repeat([]string{"ncn-w002", "ncn-w003"}, 30)})
 		time.Sleep(time.Minute)
@@ -341,7 +341,7 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 
 // A pod that runs on the node between its drain and its wipe is named: a person may be debugging.
 func TestWipeNamesWhoCameAfterTheDrain(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		debugged := ncn.After("drain", func(string) []lifecycle.Step {
 			return []lifecycle.Step{{ID: "debug", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
 				k.AddPod(kube.Pod{Meta: kube.Meta{Name: "node-debugger"}, Node: "ncn-w001", ToleratesCordon: true})
@@ -384,7 +384,7 @@ func TestDrainsDoNotWaitForEachOther(t *testing.T) {
 
 // PostRebuildKube restores the content projection that the backup has recorded.
 func TestPreAndPostRebuild(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		site := w.Site()
 		host := site.Host("ncn-w001")
 		images := w.Machine("ncn-w002").Images()
@@ -428,7 +428,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 		}, "3"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 				tt.spoil(w, k)
 				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
@@ -444,7 +444,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 
 // A node that an earlier rebuild left removed from Kubernetes is rebuilt, and joins.
 func TestRebuildOfARemovedNode(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.StopKubelet("ncn-w001")
 		k.RemoveNode("ncn-w001")
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)

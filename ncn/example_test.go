@@ -15,11 +15,11 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// The rebuild of a worker: plan it, look at it, run it. With fakes in place of a cluster this is a unit test.
+// Plan the rebuild of a worker, print its steps, and run it. With fakes in place of a cluster this is a unit test.
 func ExampleRebuild() {
 	ctx := context.Background()
-	w := quick(fakes.Layout{Workers: 1})
-	site := impatient(w.Site())
+	w := newFastCluster(fakes.Layout{Workers: 1})
+	site := withShortWaits(w.Site())
 
 	plan, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 	if err != nil {
@@ -69,7 +69,7 @@ func ExampleRebuild() {
 // A request is data. A job service runs it, and refuses what the operation would ignore.
 func ExampleKind() {
 	ctx := context.Background()
-	site := impatient(quick(fakes.Layout{Workers: 3}).Site())
+	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 3}).Site())
 	jobs := job.New(site.Journal, ncn.Kind(site))
 
 	spec := ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{Width: 2}}
@@ -81,11 +81,11 @@ func ExampleKind() {
 	// refused, nothing was changed: the operation backup does not use destroyOSDs; leave it out
 }
 
-// A run that was stopped goes on where it stopped, in this process or another.
+// A stopped run resumes at the step where it stopped, in this process or another one.
 func ExamplePlanner() {
 	ctx := context.Background()
-	w := quick(fakes.Layout{Workers: 1})
-	site := impatient(w.Site())
+	w := newFastCluster(fakes.Layout{Workers: 1})
+	site := withShortWaits(w.Site())
 	plan, _ := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker)
 
 	stop := make(chan struct{})
@@ -103,8 +103,8 @@ func ExamplePlanner() {
 // A single verb refuses with its reason before it changes anything.
 func ExampleWipe() {
 	ctx := context.Background()
-	w := quick(fakes.Layout{Masters: 1})
-	err := ncn.Wipe(ctx, impatient(w.Site()).Host("ncn-m001"), ncn.Worker)
+	w := newFastCluster(fakes.Layout{Masters: 1})
+	err := ncn.Wipe(ctx, withShortWaits(w.Site()).Host("ncn-m001"), ncn.Worker)
 	fmt.Println(errors.Is(err, lifecycle.Precondition))
 	fmt.Println(err)
 	// Output:
@@ -112,12 +112,12 @@ func ExampleWipe() {
 	// ncn-m001: refused, nothing was changed: the node has the role master in the inventory, not worker: use that role, or another node
 }
 
-// The tests of a node say which of them failed; what fails is asked again for as long as Validating says.
+// A validation reports the failed tests. Failed suites are retried for the time that Validating sets.
 func ExampleValidate() {
 	ctx := context.Background()
-	w := quick(fakes.Layout{Workers: 1})
+	w := newFastCluster(fakes.Layout{Workers: 1})
 	w.FailTest("ncn-w001", "bgp-neighbor")
-	err := ncn.Validate(ctx, impatient(w.Site()).Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Once: true}),
+	err := ncn.Validate(ctx, withShortWaits(w.Site()).Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Once: true}),
 		ncn.Reporting(func(r *ncn.Report) {
 			for _, test := range r.Failed() {
 				fmt.Println(test.Title)
@@ -133,13 +133,13 @@ func ExampleValidate() {
 // PostRebuild installs the documentation and disarms the node.
 func ExamplePostRebuild() {
 	ctx := context.Background()
-	w := quick(fakes.Layout{Storage: 2})
+	w := newFastCluster(fakes.Layout{Storage: 2})
 	dir, _ := os.MkdirTemp("", "docs")
 	defer func() { _ = os.RemoveAll(dir) }()
 	rpm := filepath.Join(dir, "docs-csm-latest.noarch.rpm")
 	_ = os.WriteFile(rpm, fakes.RPM("docs-csm", "1.5.12", "1", "noarch"), 0o600)
 
-	err := ncn.PostRebuild(ctx, impatient(w.Site()).Host("ncn-s001"), ncn.DocsPackage(rpm))
+	err := ncn.PostRebuild(ctx, withShortWaits(w.Site()).Host("ncn-s001"), ncn.DocsPackage(rpm))
 	fmt.Println("error:", err)
 	fmt.Println(w.Machine("ncn-s001").Package("docs-csm"))
 	// Output:
@@ -150,26 +150,26 @@ func ExamplePostRebuild() {
 // A step of the caller's own becomes part of the plan. Give the same option to Resume.
 func ExampleBefore() {
 	ctx := context.Background()
-	w := quick(fakes.Layout{Workers: 1})
+	w := newFastCluster(fakes.Layout{Workers: 1})
 	drainJobs := ncn.Before("drain", func(host string) []lifecycle.Step {
 		return []lifecycle.Step{{
 			ID: "drain-jobs", Summary: "let the jobs on " + host + " end", Effect: lifecycle.Idempotent,
 			Do: func(context.Context) error { fmt.Println("no jobs on", host); return nil },
 		}}
 	})
-	fmt.Println(ncn.Rebuild(ctx, impatient(w.Site()).Host("ncn-w001"), ncn.Worker, drainJobs))
+	fmt.Println(ncn.Rebuild(ctx, withShortWaits(w.Site()).Host("ncn-w001"), ncn.Worker, drainJobs))
 	// Output:
 	// no jobs on ncn-w001
 	// <nil>
 }
 
-// quick is a cluster whose machines boot in a moment. In a test use testing/synctest instead, and real times.
-func quick(l fakes.Layout) *fakes.Cluster {
+// newFastCluster returns a cluster whose machines boot at once. Tests should use testing/synctest and real durations instead.
+func newFastCluster(l fakes.Layout) *fakes.Cluster {
 	l.POST, l.Boot, l.Erase, l.PowerDelay = time.Millisecond, time.Millisecond, time.Millisecond, time.Millisecond
 	return fakes.New(l)
 }
 
-func impatient(site *ncn.Site) *ncn.Site {
+func withShortWaits(site *ncn.Site) *ncn.Site {
 	site.Settle, site.Poll = time.Millisecond, time.Millisecond
 	return site
 }

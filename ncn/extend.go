@@ -10,10 +10,10 @@ import (
 )
 
 // addSiteSteps extends a procedure with the parts that depend on the site: the steps of detected features, CFS, the site's own commands, waivers, and the wait for services that are down.
-func (p *planner) extend(proc procedure) procedure {
+func (p *planner) addSiteSteps(proc procedure) procedure {
 	op, write := p.spec.Op, proc.runbook
 	hasOutage := !p.facts.UpToDate || p.facts.isPastBoot(op)
-	if op.returnsNode() && hasOutage || op.isOneOf(OpWipe, OpPostRebuild, OpPostRebuildKube) {
+	if op.returnsNodeToService() && hasOutage || op.isOneOf(OpWipe, OpPostRebuild, OpPostRebuildKube) {
 		proc.reads = append(proc.reads, p.reader.selectCommands)
 	}
 	if p.facts.isCSMOutage(op) && hasOutage {
@@ -40,9 +40,9 @@ func (p *planner) extend(proc procedure) procedure {
 		p.addPlatformSteps(&r)
 		p.addConfigurationStep(&r)
 		p.addCommandSteps(&r)
-		p.spec.Waive.skipSteps(r)
+		p.spec.Waive.skipWaivedSteps(r)
 		if op.Erases() {
-			serviceWatch{p.site, p.facts}.outlastOutages(r)
+			serviceWatch{p.site, p.facts}.addOutageRecovery(r)
 		}
 		if p.facts.Unreachable {
 			return r.withoutDryRunAfter("power-on")
@@ -65,7 +65,7 @@ func (p *planner) addPlatformSteps(r *runbook) {
 		r.steps[at] = noOpStep("networking", "the cluster uses Cilium, and the manifests may bring Weave back")
 	}
 	f, op := p.facts, p.spec.Op
-	restarts := f.isCSMOutage(op) && (r.has("power-on") || r.has("reboot"))
+	restarts := f.isCSMOutage(op) && (r.hasStep("power-on") || r.hasStep("reboot"))
 	if restarts || op == OpWipe {
 		csm := p.newPlatform()
 		r.checkAtPlanning(csm.CheckHold, csm.CheckPrerequisites)
@@ -83,12 +83,12 @@ func (p *planner) addAfterBootSteps(r *runbook) {
 	f, n, csm := p.facts, p.newNode(), p.newPlatform()
 	// CSM does not wait for the storage nodes of 1.2.
 	awaitsCFS := f.Node.Role != lifecycle.Storage || !strings.HasPrefix(csm.Next, boot.OldImages)
-	if f.uses(viaCFS) && awaitsCFS && !r.has("configured") {
+	if f.usesTransport(viaCFS) && awaitsCFS && !r.hasStep("configured") {
 		r.insertBefore([]string{"docs", "validate", "wait-healthy"}, n.services.ConfiguredStep())
 	}
 	finalChecks := []string{"validate", "wait-healthy"}
 	r.insertBefore(finalChecks, csm.AfterBootSteps()...)
-	if f.Platform.DocsOnMaster && !r.has("docs") {
+	if f.Platform.DocsOnMaster && !r.hasStep("docs") {
 		r.insertBefore(finalChecks, n.docs.CopyStep(p.site.Inventory))
 	}
 	if p.spec.Op == OpReboot && n.tests != nil { // docs-csm, Reboot_NCNs.md
@@ -108,17 +108,17 @@ func (p *planner) addConfigurationStep(r *runbook) {
 // addCommandSteps puts the site's last command before the step "finish", so that a node counts as
 // unfinished until all commands have succeeded.
 func (p *planner) addCommandSteps(r *runbook) {
-	if !r.has("wait-healthy") {
+	if !r.hasStep("wait-healthy") {
 		return
 	}
-	if op := p.spec.Op; op.returnsNode() && !p.facts.isPastBoot(op) {
+	if op := p.spec.Op; op.returnsNodeToService() && !p.facts.isPastBoot(op) {
 		r.checkAtPlanning(func(ctx context.Context) error { return checkCommandHosts(ctx, p.site, p.facts) })
 		r.insertBeforeOutage(p.commandSteps("before", p.facts.Commands.Before, p.site.BeforeNode)...)
 	}
 	r.insertBefore([]string{"finish"}, p.commandSteps("after", p.facts.Commands.After, p.site.AfterNode)...)
 }
 
-func (r *runbook) has(id string) bool { return slices.Contains(stepIDs(r.steps), id) }
+func (r *runbook) hasStep(id string) bool { return slices.Contains(stepIDs(r.steps), id) }
 
 // insertBefore inserts steps before the first step that has one of the IDs, or else at the end.
 func (r *runbook) insertBefore(ids []string, steps ...lifecycle.Step) {

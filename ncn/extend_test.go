@@ -20,21 +20,21 @@ import (
 
 const nextConfiguration = "management-25.3"
 
-func onEachRoleOfCSM16(t *testing.T, test func(*testing.T, *patient)) {
+func runOnEachRoleOfCSM16(t *testing.T, test func(*testing.T, *nodeFixture)) {
 	for _, name := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
-		t.Run(name, func(t *testing.T) { onPatient(t, fakes.CSM16, name, test) })
+		t.Run(name, func(t *testing.T) { runOnNode(t, fakes.CSM16, name, test) })
 	}
 }
 
 // addCommands gives the site one command before and one after each node. The result lists their runs.
-func (p *patient) addCommands() (before, after *[]string) {
+func (p *nodeFixture) addCommands() (before, after *[]string) {
 	first, before := siteCommand(p.Cluster, "first")
 	last, after := siteCommand(p.Cluster, "last")
 	p.site.BeforeNode, p.site.AfterNode = []ncn.NodeCommand{first}, []ncn.NodeCommand{last}
 	return before, after
 }
 
-func (p *patient) requireConfigured(name string) {
+func (p *nodeFixture) requireConfigured(name string) {
 	p.t.Helper()
 	c, err := p.site.CFS.Component(p.t.Context(), p.machine.XName())
 	require.NoError(p.t, err)
@@ -42,12 +42,12 @@ func (p *patient) requireConfigured(name string) {
 }
 
 func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
-	onEachRoleOfCSM16(t, func(t *testing.T, p *patient) {
-		p.write("mine")
-		p.do(ncn.Backup)
+	runOnEachRoleOfCSM16(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
+		p.mustRunVerbs(ncn.Backup)
 		before, after := p.addCommands()
 		p.AddConfiguration(nextConfiguration)
-		p.die()
+		p.crashNode()
 		opts := []ncn.Option{ncn.Unreachable(), ncn.Configuration(nextConfiguration)}
 		plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, append(opts, roleByName(p.name))...)
 		require.NoError(t, err)
@@ -57,7 +57,7 @@ func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
 			require.NotEqual(t, lifecycle.WouldFail, f.Verdict, "%+v", f)
 		}
 
-		require.NoError(t, p.try(ncn.Rebuild, opts...))
+		require.NoError(t, p.runVerb(ncn.Rebuild, opts...))
 		p.requireInService("mine")
 		p.requireConfigured(nextConfiguration)
 		require.Empty(t, *before)
@@ -67,8 +67,8 @@ func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
 
 func TestFailedCommandLeavesTheNodeUnfinished(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpRebuild, ncn.OpReboot} {
-		onEachRoleOfCSM16(t, func(t *testing.T, p *patient) {
-			p.write("mine")
+		runOnEachRoleOfCSM16(t, func(t *testing.T, p *nodeFixture) {
+			p.writeFile("mine")
 			before, after := p.addCommands()
 			jobs, id := p.failJobAt("after-last", ncn.Spec{Op: op})
 			if op == ncn.OpRebuild {
@@ -85,8 +85,8 @@ func TestFailedCommandLeavesTheNodeUnfinished(t *testing.T) {
 
 // The way of docs/csm.md for a waiver that is needed only after the erasing.
 func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
-	onEachRoleOfCSM16(t, func(t *testing.T, p *patient) {
-		p.write("mine")
+	runOnEachRoleOfCSM16(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
 		before, after := p.addCommands()
 		p.site.Timeouts.Validation = time.Minute
 		p.FailTest(p.name, "clock-skew")
@@ -98,7 +98,7 @@ func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
 		require.Error(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, image))
 		boot := p.machine.BootID()
 
-		p.do(finish)
+		p.mustRunVerbs(finish)
 		waiver := ncn.Waive("test:clock-skew", "ticket 7")
 		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, image, waiver))
 		p.requireInService("mine")
@@ -108,7 +108,7 @@ func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
 }
 
 func TestContinuedRebootIsValidated(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.site.Timeouts.Validation = time.Minute
 		p.FailTest(p.name, "clock-skew")
 		require.Error(t, p.continueJob(p.failJobAt("validate", ncn.Spec{Op: ncn.OpReboot})))
@@ -116,7 +116,7 @@ func TestContinuedRebootIsValidated(t *testing.T) {
 }
 
 func TestFinishingSetsAMissedConfiguration(t *testing.T) {
-	onEachRoleOfCSM16(t, func(t *testing.T, p *patient) {
+	runOnEachRoleOfCSM16(t, func(t *testing.T, p *nodeFixture) {
 		p.AddConfiguration(nextConfiguration)
 		jobs, id := p.failJobAt("restore", ncn.Spec{Op: ncn.OpRebuild, Configuration: nextConfiguration})
 		p.SetComponent(p.machine.XName(), services.Component{Enabled: true, Desired: "old", Status: services.FullyConfigured})
@@ -127,8 +127,8 @@ func TestFinishingSetsAMissedConfiguration(t *testing.T) {
 }
 
 func TestUpToDateNodeGetsTheConfigurationAndNoCommands(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
-		p.do(ncn.Rebuild)
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Rebuild)
 		before, after := p.addCommands()
 		p.AddConfiguration(nextConfiguration)
 		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, ncn.Configuration(nextConfiguration)))
@@ -139,10 +139,10 @@ func TestUpToDateNodeGetsTheConfigurationAndNoCommands(t *testing.T) {
 }
 
 func TestWorkerThatServesNobodyNeedsNoOtherTargets(t *testing.T) {
-	for name, takeOut := range map[string]func(*patient){"dead": (*patient).die, "half built": (*patient).reinstall} {
+	for name, takeOut := range map[string]func(*nodeFixture){"dead": (*nodeFixture).crashNode, "half built": (*nodeFixture).reinstallWithoutRestore} {
 		t.Run(name, func(t *testing.T) {
-			onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
-				p.do(ncn.Backup)
+			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
+				p.mustRunVerbs(ncn.Backup)
 				takeOut(p)
 				p.ProjectByISCSI("ncn-w001", p.name)
 				putFile(t, p.Cluster, p.name, "/opt/cray/shasta/cos/bin/prechecks_for_worker_reboots", "exit 1\n")
@@ -158,10 +158,10 @@ func TestWorkerThatServesNobodyNeedsNoOtherTargets(t *testing.T) {
 }
 
 func TestDeadMasterGetsTheDocsFromItsBackup(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-m001", func(t *testing.T, p *patient) {
-		p.do(ncn.Backup)
+	runOnNode(t, fakes.CSM16, "ncn-m001", func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Backup)
 		p.replaceDisks()
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		for _, master := range []string{"ncn-m001", "ncn-m002"} {
 			_, has := p.Machine(master).Package("docs-csm")
 			require.True(t, has, master)
@@ -170,7 +170,7 @@ func TestDeadMasterGetsTheDocsFromItsBackup(t *testing.T) {
 }
 
 // startOutageOfBSS makes BSS fail for a time, once a step has begun.
-func (p *patient) startOutageOfBSS(step string, d time.Duration) {
+func (p *nodeFixture) startOutageOfBSS(step string, d time.Duration) {
 	var end atomic.Pointer[time.Time]
 	p.OnCall(func(c fakes.Call) error {
 		if c.By.Step == step {
@@ -184,20 +184,20 @@ func (p *patient) startOutageOfBSS(step string, d time.Duration) {
 }
 
 func TestRebuildOfADeadStorageNodeOutlastsAnOutage(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *patient) {
-		p.do(ncn.Backup)
-		p.die()
+	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Backup)
+		p.crashNode()
 		p.site.Poll = 20 * time.Second
 		p.startOutageOfBSS("boot-script", 2*time.Hour)
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 	})
 }
 
 func TestSecondCancelEndsTheWaitForAService(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.site.Poll, p.site.Timeouts.Outage = 20*time.Second, 24*time.Hour
 		p.startOutageOfBSS("disarm", 24*time.Hour)
-		jobs := jobsOf(p.site)
+		jobs := newJobService(p.site)
 		id, err := jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{p.name}})
 		require.NoError(t, err)
 		ctx, stop := context.WithCancel(t.Context())
@@ -217,7 +217,7 @@ func TestSecondCancelEndsTheWaitForAService(t *testing.T) {
 
 func TestPathsOfTheSiteAreInEveryBackup(t *testing.T) {
 	const file = "/opt/site/license"
-	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		requireFile := func(want string) {
 			t.Helper()
 			got, err := p.machine.ReadFile(file)
@@ -226,19 +226,19 @@ func TestPathsOfTheSiteAreInEveryBackup(t *testing.T) {
 		}
 		p.site.BackupPaths = map[lifecycle.Role][]string{lifecycle.Worker: {"/opt/site"}}
 		putFile(t, p.Cluster, p.name, file, "first")
-		p.do(ncn.Rebuild)
+		p.mustRunVerbs(ncn.Rebuild)
 		requireFile("first")
 
 		putFile(t, p.Cluster, p.name, file, "second")
-		p.do(ncn.PreRebuild, ncn.Drain, ncn.Wipe, ncn.Reboot, ncn.Restore)
+		p.mustRunVerbs(ncn.PreRebuild, ncn.Drain, ncn.Wipe, ncn.Reboot, ncn.Restore)
 		requireFile("second")
 
-		p.do(ncn.PostRebuildKube)
-		p.reinstall()
+		p.mustRunVerbs(ncn.PostRebuildKube)
+		p.reinstallWithoutRestore()
 		p.site.BackupPaths[lifecycle.Worker] = []string{"/srv/new"}
 		time.Sleep(time.Hour)
 		require.NoError(t, p.machine.Put("/srv/new/notes", fakes.File{Mode: 0o600, Data: []byte("unsaved")}))
-		p.requireChoice(ncn.Rebuild)
+		p.requireBackupChoice(ncn.Rebuild)
 
 		p.site.BackupPaths[lifecycle.Worker] = []string{"/"}
 		require.ErrorIs(t, p.requireRefused(ncn.Backup), lifecycle.Invalid)
@@ -270,12 +270,12 @@ func (f credentialsFunc) Credential(ctx context.Context, name string) (lifecycle
 func TestRebuildOutlastsAnOutageOfHSMSCSDOrCPS(t *testing.T) {
 	for _, service := range []string{"hsm.locks", "credentials.", "cps."} {
 		t.Run(service, func(t *testing.T) {
-			onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 				p.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
 				p.site.Poll, p.site.Credentials = 20*time.Second, credentialsFunc(p.BMCCredential)
 				p.site.Power = power.Guard(vaultedPower{p.site.Power, p.site.Credentials}, p.Locks())
 				startOutageAfterWipe(p.Cluster, service, time.Hour)
-				p.do(ncn.Rebuild)
+				p.mustRunVerbs(ncn.Rebuild)
 			})
 		})
 	}
@@ -283,7 +283,7 @@ func TestRebuildOutlastsAnOutageOfHSMSCSDOrCPS(t *testing.T) {
 
 // The service answers again by the time that the run asks which service is down.
 func TestRebuildOutlastsAShortOutage(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *patient) {
+	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
 		var hasFailed atomic.Bool
 		p.OnCall(func(c fakes.Call) error {
 			if c.By.Step == "ceph-return" && c.Op == "inventory.read" && !hasFailed.Swap(true) {
@@ -291,13 +291,13 @@ func TestRebuildOutlastsAShortOutage(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		p.do(ncn.Rebuild)
+		p.mustRunVerbs(ncn.Rebuild)
 		require.True(t, hasFailed.Load())
 	})
 }
 
 func TestUnreachableNodeIsNoOutage(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.addCommands()
 		var attempts atomic.Int32
 		p.OnCall(func(c fakes.Call) error {
@@ -306,24 +306,24 @@ func TestUnreachableNodeIsNoOutage(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(p.try(ncn.Rebuild)))
+		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(p.runVerb(ncn.Rebuild)))
 		require.EqualValues(t, 2, attempts.Load())
 	})
 }
 
 func TestDeadHostOfACommandCanBeRebuilt(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-m002", func(t *testing.T, p *patient) {
-		p.do(ncn.Backup)
+	runOnNode(t, fakes.CSM16, "ncn-m002", func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Backup)
 		before, after := p.addCommands()
 		p.site.BeforeNode[0].On, p.site.AfterNode[0].On = p.name, p.name
-		p.die()
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		p.crashNode()
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		require.Equal(t, []int{0, 1}, []int{len(*before), len(*after)})
 	})
 }
 
 func TestNodeStaysInServiceWhileTheHostOfItsLastCommandIsDown(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.addCommands()
 		p.site.AfterNode[0].On = "ncn-m003"
 		cutPower(p.Cluster, "ncn-m003")
@@ -334,10 +334,10 @@ func TestNodeStaysInServiceWhileTheHostOfItsLastCommandIsDown(t *testing.T) {
 
 func TestRepairOfAnUnfinishedNodeRunsTheLastCommand(t *testing.T) {
 	for name, repair := range map[string]verb{"ncn-w002": ncn.PostRebuildKube, "ncn-s002": ncn.PostRebuild} {
-		onPatient(t, fakes.CSM16, name, func(t *testing.T, p *patient) {
+		runOnNode(t, fakes.CSM16, name, func(t *testing.T, p *nodeFixture) {
 			before, after := p.addCommands()
 			p.failJobAt("after-last", ncn.Spec{Op: ncn.OpRebuild})
-			p.do(repair)
+			p.mustRunVerbs(repair)
 			require.Empty(t, repairsOf(t, p.site, p.name))
 			require.Equal(t, []int{1, 1}, []int{len(*before), len(*after)})
 		})
@@ -345,12 +345,12 @@ func TestRepairOfAnUnfinishedNodeRunsTheLastCommand(t *testing.T) {
 }
 
 func TestSeparateVerbsRenewISCSISessions(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *patient) {
+	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.ProjectByISCSI("ncn-w001", "ncn-w002", "ncn-w003")
 		renew, renewed := siteCommand(p.Cluster, "iscsi-sessions")
 		p.site.AfterNode = []ncn.NodeCommand{renew}
-		p.reinstall()
-		p.do(ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube)
+		p.reinstallWithoutRestore()
+		p.mustRunVerbs(ncn.Restore, ncn.PostRebuild, ncn.PostRebuildKube)
 		require.Equal(t, []string{p.name}, *renewed)
 	})
 }
@@ -365,7 +365,7 @@ type jumpingRunner struct {
 func (j jumpingRunner) JumpHostBootIDs(context.Context) []string { return []string{j.through.BootID()} }
 
 func TestJumpHostIsNotErased(t *testing.T) {
-	onPatient(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *patient) {
+	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
 		exec := p.site.Exec
 		p.site.Exec = jumpingRunner{exec, exec.(lifecycle.HostKeyKeeper), p.machine}
 		require.ErrorIs(t, p.requireRefused(ncn.Rebuild), lifecycle.Precondition)

@@ -146,16 +146,16 @@ func (f Facts) nextImage(wanted *bss.Image) string {
 }
 
 // installsSystem reports whether the node's next boot installs a new system. Any other boot that would install a system is refused.
-func (f Facts) installs(op Op) bool {
+func (f Facts) installsSystem(op Op) bool {
 	return op.Erases() || f.Armed || f.AwaitsInstall
 }
 
 // usesTransport reports whether the plan uses an optional transport, which the site had at planning.
-func (f Facts) uses(field string) bool { return slices.Contains(f.Optional, field) }
+func (f Facts) usesTransport(field string) bool { return slices.Contains(f.Optional, field) }
 
 // newMachine returns the node, with the identity that it had at planning.
-func (f Facts) machine(s *Site) machine.Machine {
-	m := s.machine(f.Node)
+func (f Facts) newMachine(s *Site) machine.Machine {
+	m := s.newMachine(f.Node)
 	m.UUID, m.BootID = f.UUID, f.Boot
 	return m
 }

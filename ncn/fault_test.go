@@ -17,13 +17,13 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func armed(t *testing.T, w *fakes.Cluster, node string) bool {
+func isArmed(t *testing.T, w *fakes.Cluster, node string) bool {
 	e, err := w.BSS().Get(t.Context(), w.Machine(node).XName())
 	require.NoError(t, err)
 	return bss.Armed(e)
 }
 
-func count(w *fakes.Cluster, op fakes.Op, detail string) int {
+func countCalls(w *fakes.Cluster, op fakes.Op, detail string) int {
 	n := 0
 	for _, c := range w.Calls() {
 		if c.Op == op && (detail == "" || c.Detail == detail || c.Name == detail) {
@@ -33,7 +33,7 @@ func count(w *fakes.Cluster, op fakes.Op, detail string) int {
 	return n
 }
 
-// Faults that a rebuild must get over: it ends where one without faults ends.
+// A rebuild recovers from these faults, and ends in the same state as without them.
 func TestFaultsGotOver(t *testing.T) {
 	const node = "ncn-w001"
 	for name, arm := range map[string]func(*fakes.Cluster){
@@ -55,10 +55,10 @@ func TestFaultsGotOver(t *testing.T) {
 		},
 		"the connection is cut during the restore": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.restore")) },
 		"the node does not let us in right after its boot": func(w *fakes.Cluster) {
-			onFirstAnswers(w, func() error { return lifecycle.Unauthenticated })
+			failFirstBootInspections(w, func() error { return lifecycle.Unauthenticated })
 		},
 		"the node hangs when asked after its boot": func(w *fakes.Cluster) {
-			onFirstAnswers(w, func() error { time.Sleep(time.Minute); return nil })
+			failFirstBootInspections(w, func() error { time.Sleep(time.Minute); return nil })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestFaultsGotOver(t *testing.T) {
 					w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 					site := w.Site()
 					site.NewID = func() string { return "run-1" }
-					require.NoError(t, rebuild(t.Context(), w, site, func() { arm(w) }))
+					require.NoError(t, planAndRunRebuild(t.Context(), w, site, func() { arm(w) }))
 					snapshot = w.Snapshot(node)
 				})
 				return snapshot
@@ -116,11 +116,11 @@ func TestFaultsThatEnd(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				err := rebuild(t.Context(), w, w.Site(), func() { c.arm(w) })
+				err := planAndRunRebuild(t.Context(), w, w.Site(), func() { c.arm(w) })
 				require.ErrorIs(t, err, c.kind)
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 				require.ErrorContains(t, err, c.says)
-				require.Equal(t, c.armed, armed(t, w, node))
+				require.Equal(t, c.armed, isArmed(t, w, node))
 			})
 		})
 	}
@@ -144,13 +144,13 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 			}
 			return nil
 		})
-		require.Error(t, rebuild(ctx, w, site, nil, lifecycle.WithJournal(first)))
+		require.Error(t, planAndRunRebuild(ctx, w, site, nil, lifecycle.WithJournal(first)))
 		time.Sleep(5 * time.Minute)
 		require.NotEmpty(t, w.Machine("ncn-w001").Probe("/dev/sdc"), "not erased yet")
 		began := time.Now()
 		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), lifecycle.WithJournal(w.Journal().Controller("second"))))
 		require.Greater(t, time.Since(began), 5*time.Minute, "it waited for the erasing to end")
-		require.Equal(t, 1, count(w, fakes.Exec, "ncn.wipe-start"))
+		require.Equal(t, 1, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 	})
 }
 
@@ -167,11 +167,11 @@ func TestJournalFull(t *testing.T) {
 			}
 			return nil
 		})
-		err := rebuild(t.Context(), w, site, nil)
+		err := planAndRunRebuild(t.Context(), w, site, nil)
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "can be resumed")
-		require.Zero(t, count(w, fakes.Exec, "ncn.wipe-start"))
+		require.Zero(t, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 		full = false
 		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), lifecycle.WithJournal(w.Journal())))
 	})
@@ -184,18 +184,18 @@ func TestStopThenCancel(t *testing.T) {
 		site := w.Site()
 		site.NewID = func() string { return "run-1" }
 		stop := make(chan struct{})
-		err := rebuild(t.Context(), w, site, nil, lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
+		err := planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventResult && e.Step == "arm" {
 				close(stop)
 			}
 		}))
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
-		require.True(t, armed(t, w, "ncn-w001"))
+		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check())
 
 		err = lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "changed our minds", lifecycle.WithJournal(w.Journal()), lifecycle.WithActor("ops"))
 		require.NoError(t, err)
-		require.False(t, armed(t, w, "ncn-w001"))
+		require.False(t, isArmed(t, w, "ncn-w001"))
 		status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
 		require.NoError(t, err)
 		require.Equal(t, lifecycle.CanceledBy, status.State)
@@ -228,7 +228,7 @@ func TestDriverThatWakesTooLate(t *testing.T) {
 					first.Expire()
 					return lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), lifecycle.WithJournal(second))
 				})
-				require.Error(t, rebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
+				require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
 				require.True(t, took)
 				status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
 				require.NoError(t, err)
@@ -253,7 +253,7 @@ func TestWipeThatArrivesAfterACancel(t *testing.T) {
 			inService = w.Machine("ncn-w001").Probe("/dev/sdc")
 			return nil
 		})
-		require.Error(t, rebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
+		require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
 		time.Sleep(time.Hour)
 		require.NotEmpty(t, inService)
 		require.Equal(t, inService, w.Machine("ncn-w001").Probe("/dev/sdc"))
@@ -280,20 +280,20 @@ func pauseInWipe(w *fakes.Cluster, takeOver func() error) {
 	}, nil)
 }
 
-// oneRead is a journal of which one read fails.
-type oneRead struct {
+// failOnceJournal is a journal of which one read fails.
+type failOnceJournal struct {
 	*journal.Memory
 	reads, fails atomic.Int64
 }
 
-func (j *oneRead) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j *failOnceJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	if j.reads.Add(1) == j.fails.Load() {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "etcd: leader changed")
 	}
 	return j.Memory.Records(ctx, run)
 }
 
-func (j *oneRead) Holds(ctx context.Context, lease lifecycle.Lease) error {
+func (j *failOnceJournal) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	if j.reads.Add(1) == j.fails.Load() {
 		return lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "etcd: leader changed")
 	}
@@ -308,7 +308,7 @@ func TestRebuildOutlivesOneFailedRead(t *testing.T) {
 			site := w.Site()
 			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
-			j := &oneRead{Memory: w.Journal()}
+			j := &failOnceJournal{Memory: w.Journal()}
 			j.fails.Store(read)
 			require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j)), "read %d", read)
 			total = j.reads.Load()
@@ -316,8 +316,8 @@ func TestRebuildOutlivesOneFailedRead(t *testing.T) {
 	}
 }
 
-// onFirstAnswers calls fault before the first three inspections of the step "boot".
-func onFirstAnswers(w *fakes.Cluster, fault func() error) {
+// failFirstBootInspections calls fault before the first three inspections of the step "boot".
+func failFirstBootInspections(w *fakes.Cluster, fault func() error) {
 	calls := 0
 	w.OnCall(func(c fakes.Call) error {
 		if c.Name == "ncn.inspect" && c.By.Step == "boot" && calls < 3 {

@@ -20,7 +20,7 @@ import (
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 	o := newOptions(opts)
 	gates, node, err := h.findGates(ctx, o.spec.Drain)
-	if err = cmp.Or(err, o.onlyField("Draining", func(s *Spec) { s.Drain = nil })); err == nil {
+	if err = cmp.Or(err, o.checkOnlyField("Draining", func(s *Spec) { s.Drain = nil })); err == nil {
 		err = gates.MayBegin(ctx, node)
 	}
 	if err == nil {
@@ -51,8 +51,8 @@ func CanReturn(ctx context.Context, h Host, opts ...Option) error {
 }
 
 func canReturn(ctx context.Context, h Host, o options) error {
-	err := o.onlyField("Image", func(s *Spec) { s.Image = nil })
-	if err := cmp.Or(err, h.checkSite(), h.site.need(viaExec, viaPower, viaBSS)); err != nil {
+	err := o.checkOnlyField("Image", func(s *Spec) { s.Image = nil })
+	if err := cmp.Or(err, h.checkSite(), h.site.requireTransports(viaExec, viaPower, viaBSS)); err != nil {
 		return err
 	}
 	o.spec.Op = OpRebuild
@@ -60,10 +60,10 @@ func canReturn(ctx context.Context, h Host, o options) error {
 	if err := p.findNode(ctx, h.Name); err != nil {
 		return err
 	}
-	if id, err := p.facts.machine(p.site).Inspect(ctx); err == nil {
+	if id, err := p.facts.newMachine(p.site).Inspect(ctx); err == nil {
 		p.facts.Boot = id.Boot
 	}
-	check := p.newNode().returns
+	check := p.newNode().returnGate
 	check.ChecksPods = true
 	return check.CanReinstall(ctx)
 }
@@ -85,40 +85,40 @@ func IsBack(ctx context.Context, h Host) error {
 //
 // Errors: Timeout (after [Timeouts.Boot]), Invalid, NotFound.
 func (h Host) WaitUntilUp(ctx context.Context) error {
-	node, err := h.resolve(ctx)
+	node, err := h.resolveNode(ctx)
 	if err != nil && lifecycle.KindOf(err).Temporary() { // the inventory may run on the node
-		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.boot(), func(ctx context.Context) (bool, string, error) {
-			node, err = h.resolve(ctx)
+		err = lifecycle.Wait(ctx, "the inventory", h.site.pollInterval(), h.site.Timeouts.bootTimeout(), func(ctx context.Context) (bool, string, error) {
+			node, err = h.resolveNode(ctx)
 			return err == nil, "", err
 		})
 	}
 	if err == nil {
-		err = fenced(h.site).newGate(nil).WaitUp(ctx, node, h.site.Timeouts.boot())
+		err = newFencedSite(h.site).newGate(nil).WaitUp(ctx, node, h.site.Timeouts.bootTimeout())
 	}
 	return lifecycle.Wrap(err, "ncn.WaitUntilUp", h.Name)
 }
 
-// resolve returns the node of a host whose site can run commands.
-func (h Host) resolve(ctx context.Context) (lifecycle.Node, error) {
-	if err := cmp.Or(h.checkSite(), h.site.need(viaExec)); err != nil {
+// resolveNode returns the node of a host whose site can run commands.
+func (h Host) resolveNode(ctx context.Context) (lifecycle.Node, error) {
+	if err := cmp.Or(h.checkSite(), h.site.requireTransports(viaExec)); err != nil {
 		return lifecycle.Node{}, err
 	}
-	return h.site.node(ctx, h.Name)
+	return h.site.findNode(ctx, h.Name)
 }
 
 func (h Host) findGates(ctx context.Context, drain *DrainArgs) (gate.Cluster, lifecycle.Node, error) {
-	node, err := h.resolve(ctx)
+	node, err := h.resolveNode(ctx)
 	if err == nil {
-		err = h.site.need(h.site.gateNeeds(node.Role)...)
+		err = h.site.requireTransports(h.site.gateTransports(node.Role)...)
 	}
 	if err != nil {
 		return gate.Cluster{}, node, err
 	}
-	return fenced(h.site).newGate(drain), node, nil
+	return newFencedSite(h.site).newGate(drain), node, nil
 }
 
 // gateTransports returns the transports that the gates need. At a site with BSS, etcd runs outside Kubernetes.
-func (s *Site) gateNeeds(role lifecycle.Role) []string {
+func (s *Site) gateTransports(role lifecycle.Role) []string {
 	if role == lifecycle.Master && !isNil(s.BSS) {
 		return []string{viaExec, viaKube, viaEtcd}
 	}
@@ -129,12 +129,12 @@ func (s *Site) gateNeeds(role lifecycle.Role) []string {
 func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
 		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Poll: s.pollInterval(), Steady: 6 * s.settleTime(),
-		Drain: []kube.Option{kube.WithPolicy(drain.policy()), kube.WithPoll(s.Poll), kube.SkipStrandedPods()},
-		Ceph:  s.ceph().HostStatus, HasEnded: s.hasEnded, Timeouts: s.Timeouts.ofSteps(),
+		Drain: []kube.Option{kube.WithPolicy(drain.policyOrDefault()), kube.WithPoll(s.Poll), kube.SkipStrandedPods()},
+		Ceph:  s.newCephClient().HostStatus, HasEnded: s.hasEnded, Timeouts: s.Timeouts.stepTimeouts(),
 	}
 	if s.Exec != nil {
 		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
-			id, err := s.machine(node).Identify(ctx)
+			id, err := s.newMachine(node).Identify(ctx)
 			return gate.Machine{
 				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
 				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped",
@@ -155,8 +155,8 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	return g
 }
 
-// endedKind returns the kind of a run that has ended according to Site.Journal, or "".
-func (s *Site) endedKind(ctx context.Context, run string) string {
+// kindOfEndedRun returns the kind of a run that has ended according to Site.Journal, or "".
+func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
 	if run == "" || isNil(s.Journal) {
 		return ""
 	}
@@ -167,7 +167,9 @@ func (s *Site) endedKind(ctx context.Context, run string) string {
 	return status.Kind
 }
 
-func (s *Site) hasEnded(ctx context.Context, run string) bool { return s.endedKind(ctx, run) != "" }
+func (s *Site) hasEnded(ctx context.Context, run string) bool {
+	return s.kindOfEndedRun(ctx, run) != ""
+}
 
 func (s *Site) hasUnknownOutcome(ctx context.Context, run string) bool {
 	status, err := lifecycle.StatusOf(ctx, s.Journal, run)

@@ -25,8 +25,8 @@ func (f execFunc) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command
 	return f(ctx, n, c)
 }
 
-// siteFile returns an inventory without xnames. change may rename a node, or drop it with "".
-func siteFile(w *fakes.Cluster, change func(name string) string) (inventory lifecycle.StaticInventory) {
+// newStaticInventory returns an inventory without xnames. change may rename a node, or drop it with "".
+func newStaticInventory(w *fakes.Cluster, change func(name string) string) (inventory lifecycle.StaticInventory) {
 	all, _ := w.Nodes(context.Background())
 	for _, n := range all {
 		if name := change(n.Name); name != "" {
@@ -50,9 +50,9 @@ func requireNothingChanged(t *testing.T, w *fakes.Cluster, err error) {
 // The machine that goes down must be the one behind the Node that is drained.
 func TestGateRefusesAMachineOfAnotherNode(t *testing.T) {
 	for name, machine := range map[string]string{aWorker: "ncn-w003", aWorker + ".example.com": aWorker} {
-		onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, _ string) {
+		forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, _ string) {
 			s := plainSite(w)
-			s.Inventory = siteFile(w, func(n string) string { return strings.Replace(n, aWorker, name, 1) })
+			s.Inventory = newStaticInventory(w, func(n string) string { return strings.Replace(n, aWorker, name, 1) })
 			s.Exec = execFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 				if n.Name == name {
 					n.Name = machine
@@ -66,7 +66,7 @@ func TestGateRefusesAMachineOfAnotherNode(t *testing.T) {
 
 // The kubeconfig is that of a smaller test system, whose nodes have the same names.
 func TestWipeWithTheWrongKubeconfig(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		other := fakes.New(fakes.Layout{Masters: 3, Workers: 2, Storage: 3})
 		require.NoError(t, kube.Drain(t.Context(), other.Kube(), aWorker, kube.WithPolicy(kube.Policy{EmptyDir: true})))
 		for _, m := range other.Machines() {
@@ -79,9 +79,9 @@ func TestWipeWithTheWrongKubeconfig(t *testing.T) {
 }
 
 func TestGateRefusesWhileAMasterIsMissingInTheInventory(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
 		s := plainSite(w)
-		s.Inventory = siteFile(w, func(n string) string { return strings.TrimPrefix(n, neighbourOf(node)) })
+		s.Inventory = newStaticInventory(w, func(n string) string { return strings.TrimPrefix(n, neighbourOf(node)) })
 		requireNothingChanged(t, w, ncn.Reboot(t.Context(), s.Host(node)))
 	}, aMaster)
 }
@@ -106,7 +106,7 @@ func TestNodesWithTheRoleEtcdKeepTheirQuorum(t *testing.T) {
 
 // Kubespray permits etcd on a worker, and no label shows that.
 func TestGateRefusesAWorkerThatRunsEtcd(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
 		require.NoError(t, w.Machine(node).Put("/etc/systemd/system/etcd.service", fakes.File{Mode: 0o644}))
 		requireNothingChanged(t, w, ncn.Reboot(t.Context(), plainSite(w).Host(node)))
 	}, aWorker)
@@ -119,7 +119,7 @@ func TestProbesHaveADeadline(t *testing.T) {
 		"health afterwards":  func(_, command string, call int) bool { return command == "site.health" && call == 2 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+			forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 				calls := map[string]int{}
 				s.HealthCommand = "nvidia-smi"
 				s.Exec = execFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
@@ -135,7 +135,7 @@ func TestProbesHaveADeadline(t *testing.T) {
 			}, aWorker)
 		})
 	}
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		s.Exec = execFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 			if n.Name == "ncn-w001" {
 				<-ctx.Done()
@@ -147,7 +147,7 @@ func TestProbesHaveADeadline(t *testing.T) {
 }
 
 func TestHardCutAsksTheGateAgain(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.Machine(node).IgnoreShutdown()
 		boot, isFirst := w.Machine(node).BootID(), true
 		w.OnCall(func(c fakes.Call) error {
@@ -164,7 +164,7 @@ func TestHardCutAsksTheGateAgain(t *testing.T) {
 }
 
 func TestUncordonAsksIsBack(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
 		s.HealthCommand = "nvidia-smi"
 		w.HandleCommand("site.health", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error {
@@ -179,7 +179,7 @@ func TestUncordonAsksIsBack(t *testing.T) {
 }
 
 func TestEmptyWorkerWithoutACordonMayNotGoDown(t *testing.T) {
-	onEach(t, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
 		require.NoError(t, ncn.Uncordon(t.Context(), s.Host(node)))
 		require.ErrorIs(t, ncn.PowerOff(t.Context(), s.Host(node)), lifecycle.Precondition)
@@ -188,7 +188,7 @@ func TestEmptyWorkerWithoutACordonMayNotGoDown(t *testing.T) {
 }
 
 func TestBudgetProtectsPodsThatTolerateTheCordon(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		run, boot := stopVerbAfter(t, "drain", ncn.Reboot, s.Host(node)), w.Machine(node).BootID()
 		w.Kubernetes().AddWorkload(fakes.Workload{
 			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node, node}, ToleratesCordon: true,
@@ -200,7 +200,7 @@ func TestBudgetProtectsPodsThatTolerateTheCordon(t *testing.T) {
 }
 
 func TestOverlappingBudgetsAreRefusedAtPlanning(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.Kubernetes().AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node}})
 		for _, name := range []string{"a", "b"} {
 			w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: name}, Selector: &kube.Selector{}, MinAvailable: "1"})
@@ -211,7 +211,7 @@ func TestOverlappingBudgetsAreRefusedAtPlanning(t *testing.T) {
 
 // The BMC accepts a reset, and obeys 15 s later.
 func TestShortPollDoesNotShortenIsBack(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		s.Poll = time.Second
 		boot := w.Machine(node).BootID()
 		time.AfterFunc(15*time.Second, w.Machine(node).Reboot)
@@ -221,7 +221,7 @@ func TestShortPollDoesNotShortenIsBack(t *testing.T) {
 }
 
 func TestRebootOutlivesOneLostReadOfBSS(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		isFirst := true
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.BSSHistory && c.By.Step == "power-on" && isFirst {
@@ -236,7 +236,7 @@ func TestRebootOutlivesOneLostReadOfBSS(t *testing.T) {
 }
 
 func TestRollingRebootLeavesARunningActionAlone(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		lost := lifecycle.Step{ID: "flash", Effect: lifecycle.OneShot, Do: func(context.Context) error { return lifecycle.Unknown }}
 		plan, err := s.Host(node).Plan(t.Context(), ncn.OpMaintain, ncn.After("safe-to-stop", func(string) []lifecycle.Step { return []lifecycle.Step{lost} }))
 		require.NoError(t, err)
@@ -250,7 +250,7 @@ func TestRollingRebootLeavesARunningActionAlone(t *testing.T) {
 
 // The command line of a boot from disk names no image, so the kernel of BSS may be a foreign one.
 func TestNodeThatBootedFromDiskGetsNoForeignKernel(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		m := w.Machine(node)
 		require.NoError(t, power.SetBoot(t.Context(), w.Power(), power.BMC{Host: m.BMC()}, power.Boot{Device: power.Disk, EFI: true}))
 		m.Reboot()
@@ -301,7 +301,7 @@ func TestOptionsWithoutAUseAreRefusedBeforeAnyChange(t *testing.T) {
 		{Op: ncn.OpRebuild, Hosts: workers, Role: ncn.Worker, GlobalData: map[string]any{"a..b": 1}},
 		{Op: ncn.OpRebuild, Hosts: workers, Role: ncn.Worker, GlobalData: map[string]any{"a": 1, "a.b": 2}},
 	} {
-		_, err := jobsOf(w.Site()).Submit(t.Context(), spec)
+		_, err := newJobService(w.Site()).Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid, "%+v", spec)
 	}
 	err := ncn.Upgrade(t.Context(), w.Site(), workers, ncn.RunWith(lifecycle.WithJournal(w.Journal())))

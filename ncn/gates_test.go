@@ -30,8 +30,8 @@ const (
 	aStorage = "ncn-s002"
 )
 
-// emptied drains a node without a run, as an administrator would.
-func emptied(t *testing.T, w *fakes.Cluster, h ncn.Host) ncn.Host {
+// drainByHand drains a node without a run, as an administrator would.
+func drainByHand(t *testing.T, w *fakes.Cluster, h ncn.Host) ncn.Host {
 	t.Helper()
 	require.NoError(t, kube.Drain(t.Context(), w.Kube(), h.Name, kube.WithPolicy(kube.Policy{EmptyDir: true})))
 	return h
@@ -56,8 +56,8 @@ func stopVerbAfter(t *testing.T, step string, verb verb, h ncn.Host, opts ...ncn
 	return run
 }
 
-// onEach runs a test for each of the nodes, in a cluster with three nodes of each role.
-func onEach(t *testing.T, test func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string), nodes ...string) {
+// forEachNode runs a test for each of the nodes, in a cluster with three nodes of each role.
+func forEachNode(t *testing.T, test func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string), nodes ...string) {
 	for _, node := range nodes {
 		t.Run(node, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -79,8 +79,8 @@ func isCordoned(w *fakes.Cluster, node string) bool {
 	return n.Unschedulable
 }
 
-// lowest returns the lowest value of measure while f runs, and for ten minutes after it.
-func lowest(w *fakes.Cluster, measure func() int, f func()) int {
+// measureMinimum returns the lowest value of measure while f runs, and for ten minutes after it.
+func measureMinimum(w *fakes.Cluster, measure func() int, f func()) int {
 	done := make(chan struct{})
 	go func() { defer close(done); f(); time.Sleep(10 * time.Minute) }()
 	for low := measure(); ; low = min(low, measure()) {
@@ -97,11 +97,11 @@ func lowest(w *fakes.Cluster, measure func() int, f func()) int {
 type verb = func(context.Context, ncn.Host, ...ncn.Option) error
 
 func runRebootJob(ctx context.Context, site *ncn.Site, width int, hosts ...string) error {
-	return jobsOf(site).Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{Width: width}})
+	return newJobService(site).Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{Width: width}})
 }
 
 func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, _ string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, _ string) {
 		w.OnCall(func(c fakes.Call) error {
 			for _, p := range w.Kubernetes().Pods() {
 				if c.Op == fakes.PowerSet && p.Node == c.Host {
@@ -111,8 +111,8 @@ func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
 			return nil
 		}, nil)
 		require.NoError(t, runRebootJob(t.Context(), s, 2, "ncn-w001", "ncn-w002", "ncn-w003"))
-		require.Equal(t, 3, count(w, fakes.PowerSet, string(power.ActionSoftOff)))
-		require.Zero(t, count(w, fakes.PowerSet, "off"))
+		require.Equal(t, 3, countCalls(w, fakes.PowerSet, string(power.ActionSoftOff)))
+		require.Zero(t, countCalls(w, fakes.PowerSet, "off"))
 		out, err := s.Out(t.Context())
 		require.NoError(t, err)
 		require.Empty(t, out)
@@ -120,7 +120,7 @@ func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
 }
 
 func TestRebootMovesPostgresLeadersFirst(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		leaders := func() []string {
 			names, err := services.PostgresLeadersOn(t.Context(), w.Kube(), node)
 			assert.NoError(t, err)
@@ -138,7 +138,7 @@ func TestRebootMovesPostgresLeadersFirst(t *testing.T) {
 }
 
 func TestRebootJobRespectsDisruptionBudgets(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, _ string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, _ string) {
 		running := func() (n int) {
 			for _, p := range w.Kubernetes().Pods() {
 				if strings.HasPrefix(p.Name, "cray-bos-etcd") && p.Node != "" && w.Machine(p.Node).Up() {
@@ -147,14 +147,14 @@ func TestRebootJobRespectsDisruptionBudgets(t *testing.T) {
 			}
 			return n
 		}
-		require.GreaterOrEqual(t, lowest(w, running, func() {
+		require.GreaterOrEqual(t, measureMinimum(w, running, func() {
 			assert.NoError(t, runRebootJob(t.Context(), s, 2, "ncn-w001", "ncn-w002", "ncn-w003"))
 		}), 2)
 	}, aWorker)
 }
 
 func TestRebootJobOfAllMasters(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, first string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, first string) {
 		boot := w.Machine(first).BootID()
 		require.NoError(t, runRebootJob(t.Context(), s, 1, "ncn-m003", "ncn-m002", first))
 		require.NotEqual(t, boot, w.Machine(first).BootID())
@@ -164,11 +164,11 @@ func TestRebootJobOfAllMasters(t *testing.T) {
 
 func TestRebootsFromTwoMachines(t *testing.T) {
 	for _, delay := range []time.Duration{0, 2 * time.Second} {
-		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			other := w.Site()
 			other.Journal = journal.NewMemory()
 			var first, second error
-			require.Zero(t, lowest(w, func() int { masters, ceph := w.Tolerance(); return min(masters, ceph) }, func() {
+			require.Zero(t, measureMinimum(w, func() int { masters, ceph := w.Tolerance(); return min(masters, ceph) }, func() {
 				var both sync.WaitGroup
 				both.Go(func() { first = ncn.Reboot(t.Context(), s.Host(node)) })
 				time.Sleep(delay)
@@ -185,7 +185,7 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 // The cluster changes while a run is interrupted behind its gate.
 func TestGateIsAskedAgainAfterAResume(t *testing.T) {
 	for _, verb := range []verb{ncn.Reboot, ncn.Rebuild} {
-		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			boot := w.Machine(node).BootID()
 			step := "safe-to-stop"
 			if node == aStorage {
@@ -198,18 +198,18 @@ func TestGateIsAskedAgainAfterAResume(t *testing.T) {
 			}
 			require.Equal(t, lifecycle.Failed, lifecycle.StateOf(s.Resume(t.Context(), run)))
 			require.Equal(t, boot, w.Machine(node).BootID())
-			noCall(t, w, "ncn.wipe-start")
+			requireNoCall(t, w, "ncn.wipe-start")
 			require.False(t, isCordoned(w, node))
 		}, aWorker, aMaster, aStorage)
 	}
 }
 
 func TestRunWithoutItsLockTakesNothingDown(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		run := stopVerbAfter(t, "safe-to-stop", ncn.Reboot, s.Host(node))
 		require.NoError(t, kube.Unlock(t.Context(), w.Kube(), "lifecycle-master-nodes", run))
 		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Precondition)
-		require.Zero(t, count(w, fakes.PowerSet, ""))
+		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 
 		_, err := kube.Lock(t.Context(), w.Kube(), "lifecycle-master-nodes", kube.LockHolder{Owner: run, Node: node})
 		require.NoError(t, err)
@@ -218,25 +218,25 @@ func TestRunWithoutItsLockTakesNothingDown(t *testing.T) {
 }
 
 func TestWipeRefusesAWorkerInService(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		require.ErrorIs(t, ncn.Wipe(t.Context(), s.Host(node), ncn.Worker), lifecycle.Precondition)
 		require.Empty(t, w.Calls())
 	}, aWorker)
 }
 
 func TestWipeRefusesTheLastWorkerWithItsPods(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, last string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, last string) {
 		for _, node := range []string{"ncn-w001", "ncn-w003"} {
-			require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, s.Host(node)), ncn.Worker))
+			require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, s.Host(node)), ncn.Worker))
 		}
 		require.ErrorIs(t, ncn.Wipe(t.Context(), s.Host(last), ncn.Worker), lifecycle.Precondition)
-		require.False(t, armed(t, w, last))
+		require.False(t, isArmed(t, w, last))
 		require.ErrorIs(t, ncn.Uncordon(t.Context(), s.Host("ncn-w001")), lifecycle.Precondition, "wiped")
 	}, aWorker)
 }
 
 func TestAWipedMasterIsNotPromoted(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		for _, verb := range []verb{ncn.Backup, ncn.PrepareEtcd, ncn.Wipe} {
 			require.NoError(t, verb(t.Context(), s.Host(node), ncn.Master))
 		}
@@ -246,7 +246,7 @@ func TestAWipedMasterIsNotPromoted(t *testing.T) {
 }
 
 func TestANodesOwnFaultDoesNotForbidItsRebuild(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		if node == aStorage {
 			w.Machine(node).SetService("ceph.target", false)
 		} else {
@@ -264,7 +264,7 @@ func TestANodesOwnFaultDoesNotForbidItsRebuild(t *testing.T) {
 
 func TestRebuildWaitsForVolumes(t *testing.T) {
 	for _, after := range []time.Duration{3 * time.Minute, time.Hour} {
-		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			require.NoError(t, w.Kubernetes().SetObject(kube.Object{Meta: kube.Meta{Name: "csi-1"}, JSON: []byte(`{
 				"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment", "metadata": {"name": "csi-1"}, "status": {"attached": true},
 				"spec": {"attacher": "rbd.csi.ceph.com", "nodeName": "ncn-w002", "source": {"persistentVolumeName": "pv-1"}}}`)}))
@@ -289,7 +289,7 @@ func TestRebuildWaitsForVolumes(t *testing.T) {
 
 func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 	for op, verb := range map[ncn.Op]verb{ncn.OpReboot: ncn.Reboot, ncn.OpMaintain: ncn.Maintain, ncn.OpRebuild: ncn.Rebuild} {
-		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			fault := errors.New("a GPU is missing")
 			s.HealthCommand = "nvidia-smi"
 			require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Invalid, "not installed")
@@ -298,7 +298,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 			require.True(t, isCordoned(w, node))
 			fault = nil
 			again := ncn.Spec{Op: op, Hosts: []string{node}, Role: roleByName(node), Policy: rollout.Policy{Width: 1}}
-			require.NoError(t, jobsOf(s).Run(t.Context(), again))
+			require.NoError(t, newJobService(s).Run(t.Context(), again))
 			require.False(t, isCordoned(w, node))
 		}, aWorker, aMaster)
 	}
@@ -306,7 +306,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 
 // The Node is still Ready, on the same boot.
 func TestSilentKubeletIsNotBack(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		run := stopVerbAfter(t, "safe-to-stop", ncn.Maintain, s.Host(node))
 		w.Kubernetes().StopKubelet(node)
 		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Timeout)
@@ -315,7 +315,7 @@ func TestSilentKubeletIsNotBack(t *testing.T) {
 }
 
 func TestPowerOffAsksTheGate(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		turnOff(t, w, neighbourOf(node))
 		for _, verb := range []verb{ncn.PowerOff, ncn.PowerCycle} {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
@@ -334,7 +334,7 @@ func TestPowerOffAsksTheGate(t *testing.T) {
 }
 
 func TestCanceledRebuildCordonsAnUnhealthyNode(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		s.HealthCommand = "false"
 		_, err := cancelVerbAfter(t, w, "restore", ncn.OpRebuild, s.Host(node), ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Canceled)
@@ -344,7 +344,7 @@ func TestCanceledRebuildCordonsAnUnhealthyNode(t *testing.T) {
 
 func TestAnotherMachineLeavesAHalfRebuiltMasterAlone(t *testing.T) {
 	for _, step := range []string{"arm", "power-off"} {
-		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, s.Host(node), ncn.Master)
 			other := w.Site()
 			other.Journal = journal.NewMemory()
@@ -355,7 +355,7 @@ func TestAnotherMachineLeavesAHalfRebuiltMasterAlone(t *testing.T) {
 }
 
 func TestTwoNodesWithoutKubeletsCanBeRebooted(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.Kubernetes().StopKubelet(node)
 		w.Kubernetes().StopKubelet(neighbourOf(node))
 		time.Sleep(time.Hour)

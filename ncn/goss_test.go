@@ -27,7 +27,7 @@ const goss04 = `{"results":[
 // goss03 has the form of what goss v0.3.13 prints, which keeps no times.
 const goss03 = `{"results":[{"duration":12,"err":null,"expected":["0"],"found":["0"],"human":"","meta":null,"property":"exit-status","resource-id":"a","resource-type":"Command","result":0,"skipped":false,"successful":true,"summary-line":"Command: a: exit-status: matches expectation: [0]","test-type":0,"title":"A"}],"summary":{"failed-count":0,"summary-line":"Count: 1","test-count":1,"total-duration":12}}`
 
-func one(test string, failed int) string {
+func gossOutputWithOneTest(test string, failed int) string {
 	return fmt.Sprintf(`{"results":[%s],"summary":{"test-count":1,"failed-count":%d}}`, test, failed)
 }
 
@@ -44,19 +44,19 @@ func TestParseGoss(t *testing.T) {
 			{Title: "clock", Resource: "Command: clock: stdout", Skipped: true},
 		}}},
 		"version 0.3": {goss03, ncn.Answer{Tests: []ncn.Test{{Title: "A", Resource: "Command: a: exit-status", Passed: true, Took: 12}}}},
-		"an error in a test that says it passed": {one(`{"successful":true,"result":0,"resource-id":"a","err":"no such file"}`, 0),
+		"an error in a test that says it passed": {gossOutputWithOneTest(`{"successful":true,"result":0,"resource-id":"a","err":"no such file"}`, 0),
 			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "no such file"}}}},
-		"an error that is an object": {one(`{"successful":true,"result":0,"resource-id":"a","err":{}}`, 0),
-			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "it does not say why"}}}},
-		"successful, with the result of a failure": {one(`{"successful":true,"result":1,"resource-id":"a"}`, 1),
-			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "it does not say why"}}}},
-		"failed, and said to be skipped": {one(`{"successful":false,"skipped":true,"result":1,"resource-id":"a"}`, 1),
-			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "it does not say why"}}}},
-		"a result that is not known": {one(`{"successful":true,"result":7,"resource-id":"a"}`, 0),
-			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "it does not say why"}}}},
-		"terminal escapes, and a time before time": {one(`{"successful":false,"result":1,"title":"\u001b[31mred\u0007\r\n","start-time":"1970-01-01T00:00:00Z","duration":-5,"matcher-result":{"message":"m"}}`, 1),
+		"an error that is an object": {gossOutputWithOneTest(`{"successful":true,"result":0,"resource-id":"a","err":{}}`, 0),
+			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "goss gives no reason"}}}},
+		"successful, with the result of a failure": {gossOutputWithOneTest(`{"successful":true,"result":1,"resource-id":"a"}`, 1),
+			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "goss gives no reason"}}}},
+		"failed, and said to be skipped": {gossOutputWithOneTest(`{"successful":false,"skipped":true,"result":1,"resource-id":"a"}`, 1),
+			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "goss gives no reason"}}}},
+		"a result that is not known": {gossOutputWithOneTest(`{"successful":true,"result":7,"resource-id":"a"}`, 0),
+			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "goss gives no reason"}}}},
+		"terminal escapes, and a time before time": {gossOutputWithOneTest(`{"successful":false,"result":1,"title":"\u001b[31mred\u0007\r\n","start-time":"1970-01-01T00:00:00Z","duration":-5,"matcher-result":{"message":"m"}}`, 1),
 			ncn.Answer{Tests: []ncn.Test{{Title: "[31mred", Message: "m"}}}},
-		"very long": {one(`{"successful":false,"result":1,"title":"`+long+`","summary-line":"`+long+`"}`, 1),
+		"very long": {gossOutputWithOneTest(`{"successful":false,"result":1,"title":"`+long+`","summary-line":"`+long+`"}`, 1),
 			ncn.Answer{Tests: []ncn.Test{{Title: strings.Repeat("é", 98) + "…", Message: strings.Repeat("é", 248) + "…"}}}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -81,11 +81,11 @@ func TestParseGossRefuses(t *testing.T) {
 		"no summary":                {`{"results":[` + passed + `]}`, "no summary"},
 		"no counts":                 {`{"results":[` + passed + `],"summary":{}}`, "no summary"},
 		"fewer than counted":        {`{"results":[` + passed + `],"summary":{"test-count":2,"failed-count":0}}`, "counts 2 tests, and it has 1"},
-		"a failure that is missing": {one(passed, 1), "counts 1 failed tests, and it has 0"},
-		"no word on success":        {one(`{"result":0}`, 0), "whether it was successful"},
+		"a failure that is missing": {gossOutputWithOneTest(passed, 1), "counts 1 failed tests, and it has 0"},
+		"no word on success":        {gossOutputWithOneTest(`{"result":0}`, 0), "whether it was successful"},
 		"no test":                   {`{"results":[],"summary":{"test-count":0,"failed-count":0}}`, "none of the suite's 0 tests"},
-		"all skipped":               {one(`{"successful":true,"skipped":true,"result":2}`, 0), "none of the suite's 1 tests"},
-		"numbers that are none":     {one(`{"successful":true,"result":"0"}`, 0), "no JSON"},
+		"all skipped":               {gossOutputWithOneTest(`{"successful":true,"skipped":true,"result":2}`, 0), "none of the suite's 1 tests"},
+		"numbers that are none":     {gossOutputWithOneTest(`{"successful":true,"result":"0"}`, 0), "no JSON"},
 		"too large":                 {goss03 + strings.Repeat(" ", 8<<20), "more than"},
 		"too many":                  {`{"results":[` + strings.Repeat(passed+",", 10_000) + passed + `],"summary":{"test-count":10001,"failed-count":0}}`, "10001 tests"},
 	} {
@@ -100,7 +100,7 @@ func TestParseGossRefuses(t *testing.T) {
 
 // FuzzParseGoss: whatever is parsed, an answer has a test that was run, and its texts are bounded lines.
 func FuzzParseGoss(f *testing.F) {
-	for _, text := range []string{goss04, goss03, "{}", "null", one(`{"successful":false,"err":{}}`, 1), one(`{"successful":true,"duration":1e400}`, 0)} {
+	for _, text := range []string{goss04, goss03, "{}", "null", gossOutputWithOneTest(`{"successful":false,"err":{}}`, 1), gossOutputWithOneTest(`{"successful":true,"duration":1e400}`, 0)} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

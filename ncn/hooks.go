@@ -60,7 +60,7 @@ func (h hooks) insertInto(p *lifecycle.Plan) error {
 			err = p.InsertBefore(i.step, steps...)
 		}
 		if err != nil && !h.shared {
-			return lifecycle.Invalid.Errorf("%s has no step %q to insert others at; its steps are %s",
+			return lifecycle.Invalid.Errorf("%s has no step %q; its steps are %s",
 				p.Kind, i.step, strings.Join(stepIDs(p.Steps), ", "))
 		}
 	}
@@ -68,7 +68,7 @@ func (h hooks) insertInto(p *lifecycle.Plan) error {
 }
 
 // checkUsable refuses hooks that the operation would never call.
-func (h hooks) checkFit(op Op) error {
+func (h hooks) checkUsable(op Op) error {
 	if len(h.report) > 0 && !h.shared && !op.Uses("validate") {
 		return lifecycle.Invalid.Errorf("the operation %s runs no tests; leave the option Reporting out", op)
 	}
@@ -78,7 +78,7 @@ func (h hooks) checkFit(op Op) error {
 	known := allStepIDs()
 	for _, i := range h.insert {
 		if !slices.Contains(known, i.step) {
-			return lifecycle.Invalid.Errorf("no operation has a step %q to insert others at; the steps are %s",
+			return lifecycle.Invalid.Errorf("no operation has a step %q; the steps are %s",
 				i.step, strings.Join(known, ", "))
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// hook returns steps that note when they are done.
-func hook(done *[]string, ids ...string) func(string) []lifecycle.Step {
+// newRecordingHook returns a hook whose steps append their IDs to done.
+func newRecordingHook(done *[]string, ids ...string) func(string) []lifecycle.Step {
 	return func(host string) []lifecycle.Step {
 		var steps []lifecycle.Step
 		for _, id := range ids {
@@ -26,7 +26,7 @@ func hook(done *[]string, ids ...string) func(string) []lifecycle.Step {
 	}
 }
 
-func ids(p *lifecycle.Plan) []string {
+func planStepIDs(p *lifecycle.Plan) []string {
 	var list []string
 	for _, s := range p.Steps {
 		list = append(list, s.ID)
@@ -42,12 +42,12 @@ func TestHooks(t *testing.T) {
 		site := w.Site()
 		var done []string
 		opts := []ncn.Option{
-			ncn.Before("drain", hook(&done, "b1", "b2")), ncn.After("key-pods", hook(&done, "a1", "a2")),
-			ncn.Before("drain", hook(&done, "b3")), ncn.After("key-pods", hook(&done, "a3")), ncn.After("key-pods", nil),
+			ncn.Before("drain", newRecordingHook(&done, "b1", "b2")), ncn.After("key-pods", newRecordingHook(&done, "a1", "a2")),
+			ncn.Before("drain", newRecordingHook(&done, "b3")), ncn.After("key-pods", newRecordingHook(&done, "a3")), ncn.After("key-pods", nil),
 		}
-		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker, ncn.DocsPackage(docsPackage(t)))...)
+		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker, ncn.DocsPackage(writeDocsPackage(t)))...)
 		require.NoError(t, err)
-		all := ids(p)
+		all := planStepIDs(p)
 		drain, pods := slices.Index(all, "drain"), slices.Index(all, "key-pods")
 		require.Equal(t, []string{"configuration", "bmc-check", "b1", "b2", "b3"}, all[drain-5:drain])
 		require.Equal(t, []string{"a1", "a2", "a3", "docs", "validate", "wait-healthy", "finish"}, all[pods+1:])
@@ -82,7 +82,7 @@ func TestHookThatFails(t *testing.T) {
 		require.NoError(t, err)
 		require.ErrorContains(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())), "a job runs")
 		require.Equal(t, before, w.Machine("ncn-w001").BootID())
-		require.Zero(t, count(w, fakes.KubeEvict, ""))
+		require.Zero(t, countCalls(w, fakes.KubeEvict, ""))
 		err = ncn.Disarm(t.Context(), w.Site().Host("ncn-w001"), broken)
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.ErrorContains(t, err, `ncn.disarm has no step "drain"`)

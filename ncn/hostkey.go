@@ -40,8 +40,8 @@ func (s HostKeySource) Check() error {
 
 // planHostKey permits a new host key if the plan leads to a new installation. It refuses a plan whose
 // new host key could not be accepted.
-func (r *reader) planHostKey(ctx context.Context) error {
-	if !r.facts.installs(r.spec.Op) || r.facts.Finishes {
+func (r *factReader) planHostKey(ctx context.Context) error {
+	if !r.facts.installsSystem(r.spec.Op) || r.facts.Finishes {
 		return nil
 	}
 	if err := r.site.HostKeys.Check(); err != nil {
@@ -54,7 +54,7 @@ func (r *reader) planHostKey(ctx context.Context) error {
 	}
 	change := HostKeyChange{Old: boot.Fingerprint(id.HostKey), UUID: id.UUID}
 	if id.Boot == "" {
-		last, bmc := r.files.Last, boot.BMC{Power: r.site.Power, Machine: r.machine()}
+		last, bmc := r.files.Last, boot.BMC{Power: r.site.Power, Machine: r.newMachine()}
 		isSameBoard, err := bmc.Identify(ctx, r.site.Inventory, last.UUID)
 		if err != nil {
 			return err
@@ -65,5 +65,5 @@ func (r *reader) planHostKey(ctx context.Context) error {
 	}
 	change.Source = string(cmp.Or(r.site.HostKeys, HostKeyFirstBoot))
 	r.facts.HostKey = &change
-	return boot.CheckHostKeySource(ctx, change.Source, r.site.BSS, r.machine(), id)
+	return boot.CheckHostKeySource(ctx, change.Source, r.site.BSS, r.newMachine(), id)
 }

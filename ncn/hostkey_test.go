@@ -20,8 +20,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// keyScene is a cluster with a runner that records stored keys, and can forge answers.
-type keyScene struct {
+// hostKeyFixture is a cluster with a runner that records stored keys, and can forge answers.
+type hostKeyFixture struct {
 	*fakes.Cluster
 	t       *testing.T
 	site    *ncn.Site
@@ -32,19 +32,19 @@ type keyScene struct {
 	signed  int                           // last generation of the machine with a host certificate
 }
 
-func runKeyScene(t *testing.T, name, node string, phoneHome bool, f func(*testing.T, *keyScene)) {
+func runHostKeyTest(t *testing.T, name, node string, phoneHome bool, f func(*testing.T, *hostKeyFixture)) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 4, Storage: 3, PhoneHome: phoneHome})
-			s := &keyScene{Cluster: w, t: t, site: w.Site(), machine: w.Machine(node)}
+			s := &hostKeyFixture{Cluster: w, t: t, site: w.Site(), machine: w.Machine(node)}
 			s.site.Exec, s.host = s, s.site.Host(node)
 			f(t, s)
 		})
 	})
 }
 
-func (s *keyScene) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+func (s *hostKeyFixture) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 	certified := n.Name == s.host.Name && s.machine.Generation() <= s.signed
 	if certified {
 		c.HostKeys = []string{s.machine.AuthorizedKey()}
@@ -60,13 +60,13 @@ func (s *keyScene) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Comman
 	return r, err
 }
 
-func (s *keyScene) KeepHostKeys(ctx context.Context, n lifecycle.Node, keys []string) error {
+func (s *hostKeyFixture) KeepHostKeys(ctx context.Context, n lifecycle.Node, keys []string) error {
 	s.stored = append(s.stored, keys...)
 	return s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(ctx, n, keys)
 }
 
-// report makes unknown hosts report a value. The last line with a tag counts.
-func (s *keyScene) report(line string) {
+// forgeInspectLine makes unknown hosts report a value. The last line with a tag counts.
+func (s *hostKeyFixture) forgeInspectLine(line string) {
 	s.forge = func(r *lifecycle.Result) error {
 		r.Stdout = append(r.Stdout, line+"\n"...)
 		return nil
@@ -74,12 +74,12 @@ func (s *keyScene) report(line string) {
 }
 
 // mismatchKey makes the known key differ from the machine's.
-func (s *keyScene) mismatchKey() {
+func (s *hostKeyFixture) mismatchKey() {
 	other := []string{s.Machine("ncn-m001").AuthorizedKey()}
 	require.NoError(s.t, s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(s.t.Context(), lifecycle.Node{Name: s.host.Name}, other))
 }
 
-func (s *keyScene) before(step string, f func()) {
+func (s *hostKeyFixture) beforeStep(step string, f func()) {
 	s.site.Observe = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventStep && e.Step == step {
 			f()
@@ -87,21 +87,21 @@ func (s *keyScene) before(step string, f func()) {
 	}
 }
 
-func (s *keyScene) fingerprint() string {
+func (s *hostKeyFixture) hostKeyFingerprint() string {
 	key, err := base64.StdEncoding.DecodeString(strings.Fields(s.machine.AuthorizedKey())[1])
 	require.NoError(s.t, err)
 	sum := sha256.Sum256(key)
 	return "SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])
 }
 
-func (s *keyScene) lastRun() string {
+func (s *hostKeyFixture) lastRun() string {
 	runs, err := s.Journal().Find(s.t.Context(), lifecycle.Query{})
 	require.NoError(s.t, err)
 	return runs[0].Run
 }
 
-// remark returns the journal's message for the step host-key of the last run.
-func (s *keyScene) remark() (text string) {
+// hostKeyStepRemark returns the journal's message for the step host-key of the last run.
+func (s *hostKeyFixture) hostKeyStepRemark() (text string) {
 	records, err := s.Journal().Records(s.t.Context(), s.lastRun())
 	require.NoError(s.t, err)
 	for _, r := range records {
@@ -112,15 +112,15 @@ func (s *keyScene) remark() (text string) {
 	return text
 }
 
-func (s *keyScene) requireNewKey(old string) {
+func (s *hostKeyFixture) requireNewKey(old string) {
 	s.t.Helper()
 	require.Equal(s.t, []string{s.machine.AuthorizedKey()}, s.stored)
-	require.Equal(s.t, "host key "+s.fingerprint()+", was "+old, s.remark())
+	require.Equal(s.t, "host key "+s.hostKeyFingerprint()+", was "+old, s.hostKeyStepRemark())
 }
 
 func TestRebootWithoutPhoneHome(t *testing.T) {
 	for _, node := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
-		runKeyScene(t, node, node, false, func(t *testing.T, s *keyScene) {
+		runHostKeyTest(t, node, node, false, func(t *testing.T, s *hostKeyFixture) {
 			old := s.machine.BootID()
 			s.site.HostKeys = ncn.HostKeyAnnounced // not used by a reboot
 			s.site.Observe = func(e lifecycle.Event) { require.NotContains(t, e.Step, "host-key") }
@@ -133,8 +133,8 @@ func TestRebootWithoutPhoneHome(t *testing.T) {
 
 func TestRebuildWithoutPhoneHome(t *testing.T) {
 	for node, role := range map[string]ncn.Role{"ncn-w002": ncn.Worker, "ncn-m002": ncn.Master, "ncn-s002": ncn.Storage} {
-		runKeyScene(t, node, node, false, func(t *testing.T, s *keyScene) {
-			old := s.fingerprint()
+		runHostKeyTest(t, node, node, false, func(t *testing.T, s *hostKeyFixture) {
+			old := s.hostKeyFingerprint()
 			require.NoError(t, ncn.Rebuild(t.Context(), s.host, role))
 			s.requireNewKey(old)
 			e, err := s.BSS().Get(t.Context(), s.machine.XName())
@@ -146,8 +146,8 @@ func TestRebuildWithoutPhoneHome(t *testing.T) {
 
 func TestRebootRefusesAChangedHostKey(t *testing.T) {
 	for name, opts := range map[string][]ncn.Option{"plain": nil, "Erasing, but not armed": {ncn.AllowErase()}} {
-		runKeyScene(t, name, "ncn-w002", false, func(t *testing.T, s *keyScene) {
-			s.before("boot", s.mismatchKey)
+		runHostKeyTest(t, name, "ncn-w002", false, func(t *testing.T, s *hostKeyFixture) {
+			s.beforeStep("boot", s.mismatchKey)
 			began := time.Now()
 			require.ErrorIs(t, ncn.Reboot(t.Context(), s.host, opts...), lifecycle.Denied)
 			require.Less(t, time.Since(began), 10*time.Minute)
@@ -158,22 +158,22 @@ func TestRebootRefusesAChangedHostKey(t *testing.T) {
 
 func TestImpostorGetsOnlyTheInspection(t *testing.T) {
 	for name, tt := range map[string]struct {
-		appear func(s *keyScene, oldBoot string)
+		appear func(s *hostKeyFixture, oldBoot string)
 		want   lifecycle.Kind
 	}{
-		"another node":  {func(s *keyScene, _ string) { s.Route("ncn-w002", "ncn-w003") }, lifecycle.Precondition},
-		"another xname": {func(s *keyScene, _ string) { s.report("xname x1") }, lifecycle.Precondition},
-		"another UUID":  {func(s *keyScene, _ string) { s.report("uuid 1") }, lifecycle.Precondition},
-		"no UUID":       {func(s *keyScene, _ string) { s.report("uuid") }, lifecycle.Precondition},
-		"old boot":      {func(s *keyScene, boot string) { s.report("boot " + boot) }, lifecycle.Timeout},
-		"revoked key": {func(s *keyScene, _ string) {
+		"another node":  {func(s *hostKeyFixture, _ string) { s.Route("ncn-w002", "ncn-w003") }, lifecycle.Precondition},
+		"another xname": {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("xname x1") }, lifecycle.Precondition},
+		"another UUID":  {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid 1") }, lifecycle.Precondition},
+		"no UUID":       {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid") }, lifecycle.Precondition},
+		"old boot":      {func(s *hostKeyFixture, boot string) { s.forgeInspectLine("boot " + boot) }, lifecycle.Timeout},
+		"revoked key": {func(s *hostKeyFixture, _ string) {
 			s.forge = func(*lifecycle.Result) error { return lifecycle.Denied }
 		}, lifecycle.Denied},
 	} {
 		for _, step := range []string{"boot", "host-key"} {
-			runKeyScene(t, name+" at "+step, "ncn-w002", false, func(t *testing.T, s *keyScene) {
+			runHostKeyTest(t, name+" at "+step, "ncn-w002", false, func(t *testing.T, s *hostKeyFixture) {
 				boot, calls := s.machine.BootID(), 0
-				s.before(step, func() { tt.appear(s, boot); calls = len(s.Calls()) })
+				s.beforeStep(step, func() { tt.appear(s, boot); calls = len(s.Calls()) })
 				require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), tt.want)
 				require.Empty(t, s.stored)
 				for _, c := range s.Calls()[calls:] {
@@ -192,33 +192,33 @@ type frozenHistory struct{ bss.API }
 func (frozenHistory) LastFetch(context.Context, string, string) (int64, error) { return 1, nil }
 
 func TestNewHostKey(t *testing.T) {
-	run := func(name string, f func(*testing.T, *keyScene)) { runKeyScene(t, name, "ncn-w002", false, f) }
-	run("needs a fetch of the boot script", func(t *testing.T, s *keyScene) {
+	run := func(name string, f func(*testing.T, *hostKeyFixture)) { runHostKeyTest(t, name, "ncn-w002", false, f) }
+	run("needs a fetch of the boot script", func(t *testing.T, s *hostKeyFixture) {
 		s.site.BSS = frozenHistory{s.site.BSS}
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
 		require.Equal(t, 2, s.machine.Generation())
 		require.Empty(t, s.stored)
 	})
-	run("is the one that cloud-init leaves, also after a cancel", func(t *testing.T, s *keyScene) {
+	run("is the one that cloud-init leaves, also after a cancel", func(t *testing.T, s *hostKeyFixture) {
 		s.forge = func(r *lifecycle.Result) error {
 			if bytes.Contains(r.Stdout, []byte("cloud-init running")) {
 				r.HostKey = "ssh-ed25519 AAAA"
 			}
 			return nil
 		}
-		s.before("boot-script", func() {
+		s.beforeStep("boot-script", func() {
 			require.NoError(t, s.Journal().Signal(t.Context(), s.lastRun(), lifecycle.Request{Action: lifecycle.ActionCancel}))
 		})
 		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
 		require.Equal(t, []string{s.machine.AuthorizedKey()}, s.stored)
 	})
-	run("is stored for a repair if cloud-init hangs", func(t *testing.T, s *keyScene) {
-		s.report("cloud-init running")
+	run("is stored for a repair if cloud-init hangs", func(t *testing.T, s *hostKeyFixture) {
+		s.forgeInspectLine("cloud-init running")
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
 		require.Equal(t, []string{s.machine.AuthorizedKey()}, s.stored)
 	})
-	run("is recorded after an interruption right after storing it", func(t *testing.T, s *keyScene) {
-		old := s.fingerprint()
+	run("is recorded after an interruption right after storing it", func(t *testing.T, s *hostKeyFixture) {
+		old := s.hostKeyFingerprint()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		s.OnCall(nil, func(c fakes.Call) error {
@@ -232,7 +232,7 @@ func TestNewHostKey(t *testing.T) {
 		require.NoError(t, s.site.Resume(t.Context(), s.lastRun()))
 		s.requireNewKey(old)
 	})
-	run("needs a runner that stores keys", func(t *testing.T, s *keyScene) {
+	run("needs a runner that stores keys", func(t *testing.T, s *hostKeyFixture) {
 		s.site.Exec = struct{ lifecycle.Runner }{s}
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
 	})
@@ -240,8 +240,8 @@ func TestNewHostKey(t *testing.T) {
 
 func TestHostKeyAfterASeparateWipe(t *testing.T) {
 	for _, state := range []string{"on", "off", "off, another UUID"} {
-		runKeyScene(t, state, "ncn-w002", false, func(t *testing.T, s *keyScene) {
-			old := s.fingerprint()
+		runHostKeyTest(t, state, "ncn-w002", false, func(t *testing.T, s *hostKeyFixture) {
+			old := s.hostKeyFingerprint()
 			require.NoError(t, ncn.Drain(t.Context(), s.host))
 			require.NoError(t, ncn.Wipe(t.Context(), s.host, ncn.Worker))
 			var opts []ncn.Option
@@ -250,7 +250,7 @@ func TestHostKeyAfterASeparateWipe(t *testing.T) {
 				opts = append(opts, ncn.AllowErase())
 			}
 			if state == "off, another UUID" {
-				s.report("uuid 1")
+				s.forgeInspectLine("uuid 1")
 				require.ErrorIs(t, ncn.Reboot(t.Context(), s.host, opts...), lifecycle.Precondition)
 				require.Empty(t, s.stored)
 			} else {
@@ -267,7 +267,7 @@ func TestStrictHostKeySources(t *testing.T) {
 	for source, want := range map[ncn.HostKeySource]lifecycle.Kind{
 		ncn.HostKeyAnnounced: lifecycle.Precondition, ncn.HostKeyCA: lifecycle.Precondition, "typo": lifecycle.Invalid,
 	} {
-		runKeyScene(t, string(source)+" is checked before the erasing", node, false, func(t *testing.T, s *keyScene) {
+		runHostKeyTest(t, string(source)+" is checked before the erasing", node, false, func(t *testing.T, s *hostKeyFixture) {
 			s.site.HostKeys = source
 			require.NoError(t, ncn.Drain(t.Context(), s.host))
 			for _, verb := range []verb{ncn.Rebuild, ncn.Wipe} {
@@ -278,13 +278,13 @@ func TestStrictHostKeySources(t *testing.T) {
 			require.NoError(t, ncn.Uncordon(t.Context(), s.host))
 		})
 	}
-	runKeyScene(t, "announced", node, true, func(t *testing.T, s *keyScene) {
-		old := s.fingerprint()
+	runHostKeyTest(t, "announced", node, true, func(t *testing.T, s *hostKeyFixture) {
+		old := s.hostKeyFingerprint()
 		s.site.HostKeys = ncn.HostKeyAnnounced
 		require.NoError(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker))
 		s.requireNewKey(old)
 	})
-	runKeyScene(t, "announced only once", node, false, func(t *testing.T, s *keyScene) {
+	runHostKeyTest(t, "announced only once", node, false, func(t *testing.T, s *hostKeyFixture) {
 		e, err := s.BSS().Get(t.Context(), s.machine.XName())
 		require.NoError(t, err)
 		e.CloudInit.PhoneHome.ED25519 = s.machine.AuthorizedKey()
@@ -296,17 +296,17 @@ func TestStrictHostKeySources(t *testing.T) {
 		require.NoError(t, s.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.AuthorizedKey()}))
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)), "the announcement is stale")
 	})
-	runKeyScene(t, "certified", node, false, func(t *testing.T, s *keyScene) {
+	runHostKeyTest(t, "certified", node, false, func(t *testing.T, s *hostKeyFixture) {
 		s.site.HostKeys, s.signed = ncn.HostKeyCA, 2
 		require.NoError(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker))
 		require.Empty(t, s.stored)
-		require.Contains(t, s.remark(), s.fingerprint())
+		require.Contains(t, s.hostKeyStepRemark(), s.hostKeyFingerprint())
 	})
-	runKeyScene(t, "not certified, and resumed by a laxer site", node, false, func(t *testing.T, s *keyScene) {
+	runHostKeyTest(t, "not certified, and resumed by a laxer site", node, false, func(t *testing.T, s *hostKeyFixture) {
 		s.site.HostKeys, s.signed = ncn.HostKeyCA, 1
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		s.before("boot", cancel)
+		s.beforeStep("boot", cancel)
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(ncn.Rebuild(ctx, s.host, ncn.Worker)))
 		s.site.HostKeys = ""
 		require.ErrorIs(t, s.site.Resume(t.Context(), s.lastRun()), lifecycle.Timeout)

@@ -17,11 +17,11 @@ const monitorKeyring = "/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/mon.n
 
 func laterImage() ncn.Option { return ncn.Image("boot-images", "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee") }
 
-// onStorageNode runs a subtest on ncn-s001, one of four storage nodes.
-func onStorageNode(t *testing.T, name string, test func(*testing.T, *fakes.Cluster, ncn.Host)) {
+// runOnStorageNode runs a subtest on ncn-s001, one of four storage nodes.
+func runOnStorageNode(t *testing.T, name string, test func(*testing.T, *fakes.Cluster, ncn.Host)) {
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			w := fourStorageNodes(t)
+			w := newFourStorageCluster(t)
 			test(t, w, w.Site().Host("ncn-s001"))
 		})
 	})
@@ -40,8 +40,8 @@ func cancelVerbAfter(t *testing.T, w *fakes.Cluster, step string, op ncn.Op, h n
 	return p.ID, err
 }
 
-// keepsFile changes a file, and requires that the new installation has the change.
-func keepsFile(t *testing.T, m *fakes.Machine, name string, reinstall func()) {
+// requireFileSurvivesReinstall changes a file, and requires that the new installation has the change.
+func requireFileSurvivesReinstall(t *testing.T, m *fakes.Machine, name string, reinstall func()) {
 	require.Equal(t, 1, m.Generation())
 	require.NoError(t, m.WriteFile(name, fakes.File{Data: []byte("newer"), Mode: 0o600}))
 	reinstall()
@@ -58,7 +58,7 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 				h, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
-				require.NoError(t, ncn.Backup(t.Context(), emptied(t, w, h)))
+				require.NoError(t, ncn.Backup(t.Context(), drainByHand(t, w, h)))
 				if off {
 					turnOff(t, w, h.Name)
 				}
@@ -66,17 +66,17 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 				require.NoError(t, bss.Arm(t.Context(), w.BSS(), m.XName()))
 				_, err := cancelVerbAfter(t, w, "power-on", ncn.OpReboot, h, ncn.AllowErase())
 				require.Error(t, err)
-				keepsFile(t, m, "/root/.ssh/id_rsa", func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker)) })
+				requireFileSurvivesReinstall(t, m, "/root/.ssh/id_rsa", func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker)) })
 			})
 		})
 	}
-	onStorageNode(t, "storage", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+	runOnStorageNode(t, "storage", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 		_, err := cancelVerbAfter(t, w, "power-on", ncn.OpRebuild, h, ncn.Storage, ncn.DestroyOSDs())
 		require.ErrorContains(t, err, "ceph osd in 0 1")
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, w.Machine(h.Name).WriteFile(monitorKeyring, fakes.File{Data: []byte("changed"), Mode: 0o600}))
 		require.ErrorContains(t, ncn.Restore(t.Context(), h), "Ceph runs")
-		keepsFile(t, w.Machine(h.Name), monitorKeyring, func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Storage)) })
+		requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Storage)) })
 	})
 }
 
@@ -106,10 +106,10 @@ func TestRebuildAfterHalfARestore(t *testing.T) {
 // I4: Ceph changes its files until the wipe stops it, so the wipe makes the backup, with the paths of the backup before.
 func TestWipeBacksUpAStorageNode(t *testing.T) {
 	for _, name := range []string{monitorKeyring, "/etc/hostname"} {
-		onStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+		runOnStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			require.NoError(t, ncn.Backup(t.Context(), h, ncn.Paths("/etc/hostname")))
 			time.Sleep(time.Minute)
-			keepsFile(t, w.Machine(h.Name), name, func() {
+			requireFileSurvivesReinstall(t, w.Machine(h.Name), name, func() {
 				for _, verb := range []verb{ncn.Wipe, ncn.Reboot, ncn.Restore, ncn.PostRebuild} {
 					require.NoError(t, verb(t.Context(), h, ncn.Storage))
 				}
@@ -123,7 +123,7 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
 		h := w.Site().Host("ncn-w001")
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, h), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, h), ncn.Worker))
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "on" {
 				return lifecycle.Errorf(lifecycle.Denied, "", "", "the BMC refuses")
@@ -141,16 +141,16 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 // I1, I3, I7: a storage node is checked again after a pause.
 func TestStorageNodeChangesDuringAPause(t *testing.T) {
 	for name, opts := range map[string][]ncn.Option{"keep": nil, "destroy": {ncn.DestroyOSDs()}} {
-		onStorageNode(t, "Ceph runs again, "+name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			run := stopAfter(t, w, "backup", opts...)
+		runOnStorageNode(t, "Ceph runs again, "+name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			run := stopStorageRebuildAfter(t, w, "backup", opts...)
 			w.Machine(h.Name).SetService("ceph.target", true)
 			turnOff(t, w, "ncn-s002")
-			w.OnCall(nil, keepsQuorum(t, w))
+			w.OnCall(nil, newStorageQuorumCheck(t, w))
 			require.ErrorContains(t, w.Site().Resume(t.Context(), run), "started again")
 		})
 	}
-	onStorageNode(t, "a small disk is added", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-		run := stopAfter(t, w, "wipe")
+	runOnStorageNode(t, "a small disk is added", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+		run := stopStorageRebuildAfter(t, w, "wipe")
 		w.Machine(h.Name).Disks(func(disks []*fakes.Device) []*fakes.Device {
 			small := *disks[3]
 			small.Name, small.WWN, small.Size, small.Children, small.Signature = "/dev/sdi", "0x5000c500a1b2c3d4", disks[0].Size/2, nil, "xfs"
@@ -159,8 +159,8 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 		require.ErrorContains(t, w.Site().Resume(t.Context(), run), "/dev/sdi")
 		require.ErrorContains(t, ncn.Reboot(t.Context(), h), "/dev/sdi")
 	})
-	onStorageNode(t, "the node is on again", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-		run := stopAfter(t, w, "power-off", ncn.DestroyOSDs())
+	runOnStorageNode(t, "the node is on again", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+		run := stopStorageRebuildAfter(t, w, "power-off", ncn.DestroyOSDs())
 		turnOn(t, w, h.Name)
 		require.ErrorContains(t, w.Site().Resume(t.Context(), run), "is on again")
 		for _, c := range w.Calls() {
@@ -172,8 +172,8 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 // A canceled upgrade takes the overlay reset back. Both ways to finish the upgrade must set the reset again.
 func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 	for _, step := range []string{"wipe", "overlay-reset"} {
-		onStorageNode(t, "by verbs after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			keepsFile(t, w.Machine(h.Name), monitorKeyring, func() {
+		runOnStorageNode(t, "by verbs after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
 				_, err := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				require.ErrorContains(t, err, "rebuild the node")
 				if step == "wipe" {
@@ -187,8 +187,8 @@ func TestCanceledStorageUpgradeCanBeFinished(t *testing.T) {
 		})
 	}
 	for _, step := range []string{"overlay-reset", "restore"} {
-		onStorageNode(t, "by a retry after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
-			keepsFile(t, w.Machine(h.Name), monitorKeyring, func() {
+		runOnStorageNode(t, "by a retry after "+step, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+			requireFileSurvivesReinstall(t, w.Machine(h.Name), monitorKeyring, func() {
 				run, _ := cancelVerbAfter(t, w, step, ncn.OpRebuild, h, ncn.Storage, laterImage())
 				before := len(w.Calls())
 				require.NoError(t, lifecycle.Retry(t.Context(), run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal())))
@@ -227,7 +227,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 			require.NoError(t, ncn.Reboot(t.Context(), h))
 		},
 	} {
-		onStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
+		runOnStorageNode(t, name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			_, err := cancelVerbAfter(t, w, "overlay-reset", ncn.OpRebuild, h, ncn.Storage, laterImage())
 			require.Error(t, err)
 			try(t, w, h)

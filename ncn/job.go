@@ -37,29 +37,29 @@ func Kind(site *Site, opts ...Option) job.Kind { return newKind(site, newOptions
 func newKind(site *Site, o options) job.Kind {
 	o.hooks.shared = true
 	var journal lifecycle.Journal
-	if site.need(viaJournal) == nil {
+	if site.requireTransports(viaJournal) == nil {
 		journal = site.Journal
 	}
 	return job.Define(job.Definition[Spec, jobFacts]{
 		Resolve: func(ctx context.Context, spec *Spec) (jobFacts, error) {
-			if err := o.onlyHooks(); err != nil {
-				return jobFacts{}, refused(err, "ncn.Kind", "")
+			if err := o.checkOnlyHooks(); err != nil {
+				return jobFacts{}, wrapRefusal(err, "ncn.Kind", "")
 			}
-			b, err := resolve(ctx, site, *spec, o.hooks)
+			b, err := resolveBatch(ctx, site, *spec, o.hooks)
 			if err == nil && b.checksHealth() {
-				err = site.need(viaJournal)
+				err = site.requireTransports(viaJournal)
 			}
 			if err == nil && spec.Op == OpDisarm {
 				err = site.checkNotDriven(ctx, b.spec.Hosts)
 			}
 			*spec = b.spec
-			return jobFacts{b.members}, refused(err, "ncn.Kind", "")
+			return jobFacts{b.members}, wrapRefusal(err, "ncn.Kind", "")
 		},
 		Rollout: func(id string, spec Spec, facts jobFacts) (*rollout.Rollout, error) {
-			if err := cmp.Or(site.need(viaInventory), o.onlyHooks()); err != nil {
+			if err := cmp.Or(site.requireTransports(viaInventory), o.checkOnlyHooks()); err != nil {
 				return nil, err
 			}
-			return batch{site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id, inJob: true}.rollout(), nil
+			return batch{site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id, inJob: true}.newRollout(), nil
 		},
 		Claims: func(spec Spec, facts jobFacts) []string {
 			if spec.Op.isRepair() {
@@ -67,18 +67,18 @@ func newKind(site *Site, o options) job.Kind {
 			}
 			return hostsOf(facts.Members)
 		},
-		Planner: site.replanner(o), Journal: journal,
+		Planner: site.newResumePlanner(o), Journal: journal,
 		IgnoresRuns: func(spec Spec) bool { return spec.Op == OpDisarm },
 	})
 }
 
 // jobFacts are read when a job is submitted. The journal keeps them as JSON.
 type jobFacts struct {
-	Members []member `json:"members"`
+	Members []batchMember `json:"members"`
 }
 
-// member is one host of a job: a node, or a post-upgrade.
-type member struct {
+// batchMember is one host of a job: a node, or a post-upgrade.
+type batchMember struct {
 	Host  string         `json:"host"`
 	Role  lifecycle.Role `json:"role"`
 	Group string         `json:"group"`
@@ -86,7 +86,7 @@ type member struct {
 	Post bool `json:"post,omitempty"`
 }
 
-func hostsOf(members []member) []string {
+func hostsOf(members []batchMember) []string {
 	hosts := make([]string, len(members))
 	for i, m := range members {
 		hosts[i] = m.Host
@@ -97,19 +97,19 @@ func hostsOf(members []member) []string {
 // batch is a spec whose hosts were resolved in the inventory.
 type batch struct {
 	site    *Site
-	spec    Spec     // with the inventory's names
-	members []member // in the order of their runs
+	spec    Spec          // with the inventory's names
+	members []batchMember // in the order of their runs
 	hooks   hooks
 	job     string // ID; empty outside a job
 	inJob   bool   // the plans are for a job, which may not exist yet
 }
 
 // resolveBatch looks up the hosts of a spec, and refuses a spec that could never run.
-func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error) {
+func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	h.shared = h.shared || spec.Op == OpUpgrade
-	if err := cmp.Or(spec.Check(), h.checkFit(spec.Op)); err != nil {
+	if err := cmp.Or(spec.Check(), h.checkUsable(spec.Op)); err != nil {
 		return batch{}, err
 	}
 	nodes, err := site.findNodes(ctx, spec.Hosts)
@@ -127,7 +127,7 @@ func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error)
 		if err := b.checkNode(node, nodes[0]); err != nil {
 			return batch{}, lifecycle.Wrap(err, "", node.Name)
 		}
-		b.members = append(b.members, member{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
+		b.members = append(b.members, batchMember{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
 	}
 	if spec.Op == OpUpgrade {
 		b.members, err = orderUpgrade(ctx, site, spec, nodes)
@@ -137,7 +137,7 @@ func resolve(ctx context.Context, site *Site, spec Spec, h hooks) (batch, error)
 		orderByRole(b.members)
 	}
 	// The local node goes last: as a canary, it would block all other nodes.
-	if i := slices.IndexFunc(b.members, func(m member) bool { return b.checkDriver(m.Host) != nil }); i >= 0 {
+	if i := slices.IndexFunc(b.members, func(m batchMember) bool { return b.checkNotLocal(m.Host) != nil }); i >= 0 {
 		b.members = slices.Concat(b.members[:i], b.members[i+1:], b.members[i:i+1])
 	}
 	return b, nil
@@ -164,7 +164,7 @@ func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
 		}
 	}
 	if len(spec.ExpectedDisks) != len(expected) {
-		return spec, lifecycle.Invalid.Errorf("expectedDisks has a name that is none of the hosts, or a node twice")
+		return spec, lifecycle.Invalid.Errorf("expectedDisks names a node that is not in hosts, or names a node twice")
 	}
 	return spec, nil
 }
@@ -186,7 +186,7 @@ func (b batch) checkNode(node, first lifecycle.Node) error {
 	return nil
 }
 
-func (b batch) checkDriver(host string) error { return b.site.CheckNotLocal(b.spec.Op, host) }
+func (b batch) checkNotLocal(host string) error { return b.site.CheckNotLocal(b.spec.Op, host) }
 
 var cabinetPattern = regexp.MustCompile(`^x\d+`)
 
@@ -194,7 +194,7 @@ var cabinetPattern = regexp.MustCompile(`^x\d+`)
 func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xname), xname) }
 
 // planMember builds the plan of one member. It returns the facts that it has read, even after a refusal. earlier lists the job's failed runs on the member.
-func (b batch) plan(ctx context.Context, m member, earlier ...string) (*lifecycle.Plan, Facts, error) {
+func (b batch) planMember(ctx context.Context, m batchMember, earlier ...string) (*lifecycle.Plan, Facts, error) {
 	id := b.site.newID
 	if b.job != "" {
 		id = func() string { return rollout.RunID(b.job, m.Host, earlier...) }
@@ -215,7 +215,7 @@ func (b batch) plan(ctx context.Context, m member, earlier ...string) (*lifecycl
 	if planner.facts.UpToDate = isUpToDate; isUpToDate {
 		planner.spec.ExpectedDisks = nil
 	}
-	p, err := planner.plan(ctx, m.Host, id())
+	p, err := planner.buildPlan(ctx, m.Host, id())
 	if err == nil {
 		err = b.checkLaterRoles(ctx, m, planner.facts)
 	}
@@ -225,8 +225,8 @@ func (b batch) plan(ctx context.Context, m member, earlier ...string) (*lifecycl
 	return p, planner.facts, nil
 }
 
-func (b batch) rollout() *rollout.Rollout {
-	op, byHost := b.spec.Op, map[string]member{}
+func (b batch) newRollout() *rollout.Rollout {
+	op, byHost := b.spec.Op, map[string]batchMember{}
 	var posts []string
 	for _, m := range b.members {
 		if byHost[m.Host] = m; m.Post {
@@ -234,20 +234,20 @@ func (b batch) rollout() *rollout.Rollout {
 		}
 	}
 	plan := func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error) {
-		p, _, err := b.plan(ctx, byHost[host], earlier...)
-		return p, refused(err, "ncn.Plan", host)
+		p, _, err := b.planMember(ctx, byHost[host], earlier...)
+		return p, wrapRefusal(err, "ncn.Plan", host)
 	}
 	r := &rollout.Rollout{
 		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, Poll: b.site.Poll,
 		Group:  func(host string) string { return byHost[host].Group },
 		Plan:   func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
-		Replan: plan, Planner: b.site.replanner(options{hooks: b.hooks}), Required: posts, CheckDriver: b.checkDriver,
+		Replan: plan, Planner: b.site.newResumePlanner(options{hooks: b.hooks}), Required: posts, CheckDriver: b.checkNotLocal,
 	}
 	if op == OpUpgrade {
 		r.Policy = upgradePolicy(r.Policy)
 	}
 	// Other operations expect their nodes to be cordoned or off, and would wait for them forever.
-	if (op.returnsNode() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
+	if (op.returnsNodeToService() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
 		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return b.site.OutFor(ctx, op) }
 	}
 	if b.checksHealth() {
@@ -258,11 +258,11 @@ func (b batch) rollout() *rollout.Rollout {
 
 func (b batch) checksHealth() bool {
 	hasWaves := b.spec.Policy.Canary > 0 || b.spec.Policy.Waves != rollout.Waves{}
-	return hasWaves && (b.spec.Op.returnsNode() || b.spec.Op == OpPowerCycle)
+	return hasWaves && (b.spec.Op.returnsNodeToService() || b.spec.Op == OpPowerCycle)
 }
 
 // healthCheck returns the check between two waves: all nodes that finished since the last successful check must pass [IsBack].
-func (b batch) healthCheck(byHost map[string]member) func(context.Context) error {
+func (b batch) healthCheck(byHost map[string]batchMember) func(context.Context) error {
 	passed := map[string]bool{}
 	return func(ctx context.Context) error {
 		done, err := b.listDoneHosts(ctx)
@@ -284,7 +284,7 @@ func (b batch) healthCheck(byHost map[string]member) func(context.Context) error
 
 // listDoneHosts reads the job from Site.Journal.
 func (b batch) listDoneHosts(ctx context.Context) (hosts []string, err error) {
-	if err := b.site.need(viaJournal); err != nil {
+	if err := b.site.requireTransports(viaJournal); err != nil {
 		return nil, err
 	}
 	status, err := rollout.Load(ctx, b.site.Journal, b.job)

@@ -20,7 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func jobsOf(site *ncn.Site, opts ...ncn.Option) *job.Service {
+func newJobService(site *ncn.Site, opts ...ncn.Option) *job.Service {
 	return job.New(site.Journal, ncn.Kind(site, opts...))
 }
 
@@ -30,17 +30,17 @@ func TestJobs(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 3, Masters: 1})
 		site := w.Site()
 		ctx, policy := t.Context(), rollout.Policy{Width: 2, PerGroup: 1}
-		id, err := jobsOf(site).Submit(ctx, ncn.Spec{
+		id, err := newJobService(site).Submit(ctx, ncn.Spec{
 			Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker, Policy: policy,
 			Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
 		})
 		require.NoError(t, err)
-		_, err = jobsOf(siteWithAliases(w)).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w003", "ncn-w002-nmn"}})
+		_, err = newJobService(siteWithAliases(w)).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w003", "ncn-w002-nmn"}})
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, err, &held, "another job claims ncn-w002")
 		require.Equal(t, id, held.Run)
 
-		other := jobsOf(w.Site())
+		other := newJobService(w.Site())
 		serving, stop := context.WithCancel(ctx)
 		served := make(chan error)
 		go func() { served <- other.Serve(serving) }()
@@ -91,13 +91,13 @@ func TestJobRefused(t *testing.T) {
 		"disks of another node": {
 			nil, ncn.Spec{Op: ncn.OpWipe, Hosts: worker, Role: ncn.Worker, ExpectedDisks: map[string][]string{"ncn-w002": {}}}, lifecycle.Invalid,
 		},
-		"rebuild without BSS": {jobsOf(noBSS), ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker}, lifecycle.Invalid},
-		"upgrade without BSS": {jobsOf(noBSS), upgradeSpec(worker...), lifecycle.Invalid},
-		"image for the kind":  {jobsOf(w.Site(), newImages[0]), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid},
-		"unknown step":        {jobsOf(w.Site(), ncn.Before("drian", nil)), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid},
+		"rebuild without BSS": {newJobService(noBSS), ncn.Spec{Op: ncn.OpRebuild, Hosts: worker, Role: ncn.Worker}, lifecycle.Invalid},
+		"upgrade without BSS": {newJobService(noBSS), upgradeSpec(worker...), lifecycle.Invalid},
+		"image for the kind":  {newJobService(w.Site(), newImages[0]), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid},
+		"unknown step":        {newJobService(w.Site(), ncn.Before("drian", nil)), ncn.Spec{Op: ncn.OpReboot, Hosts: worker}, lifecycle.Invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := cmp.Or(c.jobs, jobsOf(w.Site())).Submit(t.Context(), c.spec)
+			_, err := cmp.Or(c.jobs, newJobService(w.Site())).Submit(t.Context(), c.spec)
 			require.ErrorIs(t, err, c.want)
 			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
 		})
@@ -105,9 +105,9 @@ func TestJobRefused(t *testing.T) {
 }
 
 func TestVerbIsRefusedWhileAJobClaimsItsHost(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site, ctx := siteWithAliases(w), t.Context()
-		id, err := jobsOf(site).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
+		id, err := newJobService(site).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 		require.NoError(t, err)
 
 		err = ncn.Rebuild(ctx, site.Host("ncn-w001-nmn"), ncn.Worker)
@@ -119,15 +119,15 @@ func TestVerbIsRefusedWhileAJobClaimsItsHost(t *testing.T) {
 
 		armByHand(t, w, "ncn-w001")
 		require.NoError(t, ncn.Disarm(ctx, site.Host("ncn-w001")), "a repair claims nothing")
-		require.False(t, armed(t, w, "ncn-w001"))
-		require.NoError(t, jobsOf(site).Run(ctx, ncn.Spec{Op: ncn.OpUncordon, Hosts: []string{"ncn-w001", "ncn-w002"}}))
-		require.NoError(t, jobsOf(site).Drive(ctx, id))
+		require.False(t, isArmed(t, w, "ncn-w001"))
+		require.NoError(t, newJobService(site).Run(ctx, ncn.Spec{Op: ncn.OpUncordon, Hosts: []string{"ncn-w001", "ncn-w002"}}))
+		require.NoError(t, newJobService(site).Drive(ctx, id))
 		require.NoError(t, ncn.Backup(ctx, site.Host("ncn-w001")))
 	})
 }
 
 func TestNextWaveWaitsUntilFinishedNodesAreBack(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site := w.Site()
 		site.HealthCommand = "nvidia-smi"
 		var isBroken atomic.Bool
@@ -137,7 +137,7 @@ func TestNextWaveWaitsUntilFinishedNodesAreBack(t *testing.T) {
 			}
 			return nil
 		})
-		jobs := jobsOf(site).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+		jobs := newJobService(site).With(lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventEnd && e.Target == "ncn-w001" {
 				isBroken.Store(true)
 			}
@@ -155,7 +155,7 @@ func TestNextWaveWaitsUntilFinishedNodesAreBack(t *testing.T) {
 }
 
 func TestOtherDisksThanTheConfirmedOnesAreRefused(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker}
 		forecast, err := w.Site().Preflight(t.Context(), spec)
 		require.NoError(t, err)
@@ -163,7 +163,7 @@ func TestOtherDisksThanTheConfirmedOnesAreRefused(t *testing.T) {
 		w.Machine("ncn-w002").Disks(func(d []*fakes.Device) []*fakes.Device {
 			return append(d, &fakes.Device{Name: "/dev/sdx", Type: "disk", Size: 1 << 40, WWN: "0x5000000000000001"})
 		})
-		err = jobsOf(w.Site()).Run(t.Context(), spec)
+		err = newJobService(w.Site()).Run(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "wwn-0x5000000000000001")
 		require.Equal(t, 2, w.Machine("ncn-w001").Generation())

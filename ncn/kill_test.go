@@ -16,9 +16,9 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// killer ends a controller at one of the points at which a process can die: before or after a durable write, before or
+// crashInjector ends a controller at one of the points at which a process can die: before or after a durable write, before or
 // after a call into the world (after means that the effect has happened, and the answer was lost).
-type killer struct {
+type crashInjector struct {
 	at     int // which point; 0 is never
 	seen   int
 	where  string
@@ -29,8 +29,8 @@ type killer struct {
 
 var errKilled = errors.New("the controller was killed here")
 
-func (k *killer) point(format string, args ...any) error {
-	killed, now := k.pass(format, args)
+func (k *crashInjector) killPoint(format string, args ...any) error {
+	killed, now := k.advanceKillPoint(format, args)
 	if now {
 		k.onKill()
 	}
@@ -40,8 +40,8 @@ func (k *killer) point(format string, args ...any) error {
 	return nil
 }
 
-// pass reports whether the controller is dead, and whether it died just now.
-func (k *killer) pass(format string, args []any) (dead, now bool) {
+// advanceKillPoint reports whether the controller is dead, and whether it died just now.
+func (k *crashInjector) advanceKillPoint(format string, args []any) (dead, now bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.dead {
@@ -55,18 +55,18 @@ func (k *killer) pass(format string, args []any) (dead, now bool) {
 	return true, true
 }
 
-func (k *killer) install(w *fakes.Cluster) {
+func (k *crashInjector) installHooks(w *fakes.Cluster) {
 	w.OnCall(
-		func(c fakes.Call) error { return k.point("before %s %s %s", c.Op, c.Name, c.Detail) },
-		func(c fakes.Call) error { return k.point("after %s %s %s", c.Op, c.Name, c.Detail) },
+		func(c fakes.Call) error { return k.killPoint("before %s %s %s", c.Op, c.Name, c.Detail) },
+		func(c fakes.Call) error { return k.killPoint("after %s %s %s", c.Op, c.Name, c.Detail) },
 	)
 	w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
-		return k.point("journal, before=%v: %s %s", before, r.Type, r.Step)
+		return k.killPoint("journal, before=%v: %s %s", before, r.Type, r.Step)
 	})
 }
 
-// rebuildKilledAt runs a rebuild that is killed at the point, takes it up again, and returns the killer and the end.
-func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Role, at int, opts ...ncn.Option) (k *killer, end string, breaches []fakes.Breach) {
+// rebuildKilledAt kills a rebuild at the given point, resumes it, and returns the injector and the final state.
+func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Role, at int, opts ...ncn.Option) (k *crashInjector, end string, breaches []fakes.Breach) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(layout)
 		site := w.Site()
@@ -74,16 +74,16 @@ func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Ro
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		first := w.Journal().Controller("first")
-		k = &killer{at: at, onKill: func() { first.Kill(); cancel() }}
+		k = &crashInjector{at: at, onKill: func() { first.Kill(); cancel() }}
 		path := "ncn-images/k8s"
 		if role == ncn.Storage {
 			path = "ncn-images/ceph"
 		}
-		opts = append(opts, role, ncn.Image(path, "0.1.110"), ncn.DocsPackage(docsPackage(t)))
+		opts = append(opts, role, ncn.Image(path, "0.1.110"), ncn.DocsPackage(writeDocsPackage(t)))
 		p, err := site.Host(host).Plan(ctx, ncn.OpRebuild, opts...)
 		require.NoError(t, err)
 
-		k.install(w)
+		k.installHooks(w)
 		err = lifecycle.Run(ctx, p, lifecycle.WithJournal(first))
 		w.OnCall(nil, nil)
 		w.Journal().OnAppend(nil)
@@ -117,22 +117,22 @@ func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Ro
 // Killed before or after every durable write and every call into the world, and resumed, a rebuild ends where the one
 // that was not killed ends, and erases at most once (I5, I12).
 func TestKillEnumeration(t *testing.T) {
-	enumerate(t, 27, fakes.Layout{Release: fakes.CSM12, Workers: 2}, "ncn-w001", ncn.Worker)
+	testEveryKillPoint(t, 27, fakes.Layout{Release: fakes.CSM12, Workers: 2}, "ncn-w001", ncn.Worker)
 }
 
 // The same holds for the first master, and etcd has one member for each master at the end.
 func TestKillEnumerationOfAMaster(t *testing.T) {
-	enumerate(t, 31, fakes.Layout{Release: fakes.CSM12, Masters: 3}, "ncn-m001", ncn.Master)
+	testEveryKillPoint(t, 31, fakes.Layout{Release: fakes.CSM12, Masters: 3}, "ncn-m001", ncn.Master)
 }
 
 // The same holds for a storage node, which keeps its OSDs.
 func TestKillEnumerationOfAStorageNode(t *testing.T) {
-	enumerate(t, 22, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3}, "ncn-s001", ncn.Storage)
+	testEveryKillPoint(t, 22, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3}, "ncn-s001", ncn.Storage)
 }
 
 // The same holds when the OSDs are destroyed: their data are on other nodes by then.
 func TestKillEnumerationOfDestroyedOSDs(t *testing.T) {
-	enumerate(t, 26, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4}, "ncn-s001", ncn.Storage, ncn.DestroyOSDs())
+	testEveryKillPoint(t, 26, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4}, "ncn-s001", ncn.Storage, ncn.DestroyOSDs())
 }
 
 // killStride returns the distance between the kill points that are tested. The stride is odd, so
@@ -144,7 +144,7 @@ func killStride() int {
 	return killEvery
 }
 
-func enumerate(t *testing.T, steps int, layout fakes.Layout, host string, role ncn.Role, opts ...ncn.Option) {
+func testEveryKillPoint(t *testing.T, steps int, layout fakes.Layout, host string, role ncn.Role, opts ...ncn.Option) {
 	k, want, breaches := rebuildKilledAt(t, layout, host, role, 0, opts...)
 	require.Empty(t, breaches)
 	points := k.seen

@@ -21,14 +21,14 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// afterInstall changes what CFS reports of a machine that was reinstalled.
-type afterInstall struct {
+// reinstalledCFS changes what CFS reports of a machine that was reinstalled.
+type reinstalledCFS struct {
 	services.Configuration
 	m      *fakes.Machine
 	change func(*services.Component)
 }
 
-func (a afterInstall) Component(ctx context.Context, xname string) (services.Component, error) {
+func (a reinstalledCFS) Component(ctx context.Context, xname string) (services.Component, error) {
 	c, err := a.Configuration.Component(ctx, xname)
 	if err == nil && xname == a.m.XName() && a.m.Generation() > 1 {
 		a.change(&c)
@@ -38,10 +38,10 @@ func (a afterInstall) Component(ctx context.Context, xname string) (services.Com
 
 func TestSlowConfiguration(t *testing.T) {
 	for limit, want := range map[time.Duration]lifecycle.Kind{0: "", 10 * time.Minute: lifecycle.Timeout} {
-		onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			until := time.Now().Add(time.Hour)
 			s.Timeouts.Configuration = limit
-			s.CFS = afterInstall{s.CFS, w.Machine("ncn-w002"), func(c *services.Component) {
+			s.CFS = reinstalledCFS{s.CFS, w.Machine("ncn-w002"), func(c *services.Component) {
 				if time.Now().Before(until) {
 					c.Status = services.Configuring
 				}
@@ -52,14 +52,14 @@ func TestSlowConfiguration(t *testing.T) {
 }
 
 func failConfiguration(w *fakes.Cluster, s *ncn.Site, node string) {
-	s.CFS = afterInstall{s.CFS, w.Machine(node), func(c *services.Component) {
+	s.CFS = reinstalledCFS{s.CFS, w.Machine(node), func(c *services.Component) {
 		*c = services.Component{Enabled: true, Desired: "management", Status: services.FailedConfig, Errors: 3}
 	}}
 }
 
 func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 	for _, node := range []string{"ncn-s002", "ncn-m002"} {
-		onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+		runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 			failConfiguration(w, s, node)
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), roleByName(node)), lifecycle.Precondition)
 			require.Equal(t, 2, w.Machine(node).Generation())
@@ -68,7 +68,7 @@ func TestFailedConfigurationOfAStorageNodeIsReported(t *testing.T) {
 }
 
 func TestSiteLimitsTheWaitForABoot(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site) {
 		s.Timeouts.Boot = time.Minute // the firmware takes 90 s
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host("ncn-w001"), ncn.WithBootTimeout(time.Hour)))
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), lifecycle.Timeout)
@@ -100,7 +100,7 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 	} {
 		for _, waiver := range []ncn.Option{nil, ncn.Waive(check, "known, ticket 7")} {
 			t.Run(check, func(t *testing.T) {
-				onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+				runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 					s.Timeouts = ncn.Timeouts{Services: 3 * time.Minute, Validation: time.Minute, Boot: 6 * time.Minute}
 					c.breaks(w, s)
 					p, err := s.Host(c.node).Plan(t.Context(), c.op, roleByName(c.node), waiver)
@@ -120,7 +120,7 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 }
 
 func TestSafetyChecksCannotBeWaived(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		h := s.Host("ncn-s002")
 		for _, check := range []string{"identify", "wipe", "wait-capacity", "safe-to-stop", "etcd-pods", "backup", "test:", ""} {
 			require.ErrorIs(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.Waive(check, "haste")), lifecycle.Invalid, check)
@@ -150,7 +150,7 @@ func startOutageAfterWipe(w *fakes.Cluster, service string, d time.Duration) {
 func TestRebuildOutlastsAnOutageAfterTheErasing(t *testing.T) {
 	for _, service := range []string{"bss.", "kube.", "etcd.", "store.", "cfs."} {
 		t.Run(service, func(t *testing.T) {
-			onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				s.Timeouts.Configuration, s.Poll = 10*time.Minute, 20*time.Second
 				startOutageAfterWipe(w, service, 2*time.Hour)
 				require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-m002"), ncn.Master))
@@ -161,7 +161,7 @@ func TestRebuildOutlastsAnOutageAfterTheErasing(t *testing.T) {
 }
 
 func TestLongOutageLeavesTheRunOpen(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		s.Timeouts.Outage = time.Hour
 		startOutageAfterWipe(w, "bss.", 3*time.Hour)
 		p, err := s.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
@@ -176,7 +176,7 @@ func TestLongOutageLeavesTheRunOpen(t *testing.T) {
 }
 
 func TestSiteCommandsSurroundTheOutage(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		var seen []string
 		w.HandleCommand("site.note", func(on *fakes.Machine, args []string, _ io.Reader, _, _ io.Writer) error {
 			seen = append(seen, fmt.Sprint(on.Name(), " ", args[0], " ", w.Machine(args[0]).Generation()))

@@ -24,7 +24,7 @@ func (e *SelfTargetError) Error() string {
 // A verb is refused with this error, and so is each change of a run that is resumed on its own node.
 // A job does its other nodes first, and then stops open with this error.
 func (s *Site) CheckNotLocal(op Op, node string) error {
-	if !op.returnsNode() && !op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
+	if !op.returnsNodeToService() && !op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
 		return nil
 	}
 	local := s.LocalNode
@@ -39,7 +39,7 @@ func (s *Site) CheckNotLocal(op Op, node string) error {
 }
 
 // checkNotSelf refuses the node that this program runs on. A job may plan that node, for forecasts and dry runs.
-func (r *reader) checkNotSelf(context.Context) error {
+func (r *factReader) checkNotSelf(context.Context) error {
 	if r.inJob {
 		return nil
 	}

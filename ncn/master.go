@@ -23,42 +23,42 @@ func (p *planner) masterProcedure() procedure {
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
 			optional: []string{viaChecks},
 			reads:    r.readsToRebuild(r.readKubeNode, r.unlessFinishing(r.readMember)),
-			runbook:  rebuildOf(p, p.newMaster, master.rebuild, master.rebuildUnreachable, master.finishRebuild),
+			runbook:  selectRebuildRunbook(p, p.newMasterRunbooks, masterRunbooks.planRebuild, masterRunbooks.planRebuildUnreachable, masterRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
-		return procedure{needs: []string{viaExec, viaBSS, viaKube}, runbook: runbookOf(p.newMaster, master.preRebuild)}
+		return procedure{needs: []string{viaExec, viaBSS, viaKube}, runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPreRebuild)}
 	case OpDrain:
 		return procedure{
-			needs:   p.site.gateNeeds(lifecycle.Master),
+			needs:   p.site.gateTransports(lifecycle.Master),
 			reads:   []step.Check{r.readKubeNode},
-			runbook: runbookOf(p.newNode, node.drainOnly),
+			runbook: lazyRunbook(p.newNode, node.planDrain),
 		}
 	case OpPrepareEtcd:
 		return procedure{
 			needs:   []string{viaExec, viaBSS, viaBackups, viaKube, viaEtcd},
 			reads:   []step.Check{r.readIdentity, r.readMember},
-			runbook: runbookOf(p.newMaster, master.prepareEtcd),
+			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPrepareEtcd),
 		}
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
 			reads:   r.readsToWipe(r.readKubeNode, r.readMember),
-			runbook: runbookOf(p.newMaster, master.wipe),
+			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planWipe),
 		}
 	case OpPostRebuildKube:
 		return procedure{
 			needs:   []string{viaExec, viaKube},
-			reads:   []step.Check{r.readStateToReturn},
-			runbook: runbookOf(p.newMaster, master.postRebuildKube),
+			reads:   []step.Check{r.readStateToRestore},
+			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostRebuildKube),
 		}
 	case OpPostUpgrade:
-		return procedure{needs: []string{viaExec}, runbook: runbookOf(p.newMaster, master.postUpgrade)}
+		return procedure{needs: []string{viaExec}, runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostUpgrade)}
 	}
 	return procedure{}
 }
 
 // masterRunbooks lists the steps of each operation on a master.
-type master struct {
+type masterRunbooks struct {
 	node     node
 	etcd     controlplane.Etcd
 	first    controlplane.FirstMaster
@@ -66,9 +66,9 @@ type master struct {
 	class    nodeClass
 }
 
-func (p *planner) newMaster() master {
+func (p *planner) newMasterRunbooks() masterRunbooks {
 	s, f, n := p.site, p.facts, p.newNode()
-	return master{
+	return masterRunbooks{
 		node: n,
 		etcd: controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd},
 		first: controlplane.FirstMaster{
@@ -83,182 +83,182 @@ func (p *planner) newMaster() master {
 	}
 }
 
-func (m master) rebuild() (r runbook) {
+func (m masterRunbooks) planRebuild() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	isErasable := step.All(m.first.CheckIsOther, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
 		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
-	mayLeave := step.All(n.returns.CanReinstall, step.EndDryRun, isErasable) // leaving makes the node's data worthless
-	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, m.etcd.CheckLeft, isErasable)
+	mayLeave := step.All(n.returnGate.CanReinstall, step.EndDryRun, isErasable) // leaving makes the node's data worthless
+	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, m.etcd.CheckLeft, isErasable)
 	mayBoot := step.All(step.EndDryRun, m.first.CheckIsOther)
 	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, mayBoot, n.disks.CheckNoneAdded,
 		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
-	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
+	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returnGate.CanReinstall)
 
 	// Prepare, while the node serves.
-	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	r.do(outage.CanSpareStep())
-	r.do(outage.LockStep())
-	r.do(m.first.PromoteStep())
-	r.do(m.etcd.SnapshotStep(m.snapshot))
-	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
+	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.addSteps(outage.CanSpareStep())
+	r.addSteps(outage.LockStep())
+	r.addSteps(m.first.PromoteStep())
+	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
+	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
 
 	// Take the node out, and erase it.
-	r.do(n.drain.Step(n.returns.CanReinstall))
-	r.do(outage.MayGoDownStep())
-	r.do(n.backupBeforeErasing)
-	r.do(n.bmc.CheckStep("bmc-recheck", mayLeave))
-	r.do(m.etcd.LeaveStep(mayLeave))
-	r.do(n.disks.WipeStep(mayErase))
+	r.addSteps(n.drain.Step(n.returnGate.CanReinstall))
+	r.addSteps(outage.MayGoDownStep())
+	r.addSteps(n.backupBeforeErasing)
+	r.addSteps(n.bmc.CheckStep("bmc-recheck", mayLeave))
+	r.addSteps(m.etcd.LeaveStep(mayLeave))
+	r.addSteps(n.disks.WipeStep(mayErase))
 
 	// Install the new system.
-	r.do(n.params.SetStep())
-	r.do(n.params.ArmStep())
-	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
-	r.do(n.restart.CutPowerStep(mayTurnOff))
-	r.do(n.kube.RemoveStep())
-	r.do(m.etcd.JoinStep())
-	r.do(n.restart.NetworkPowerOnStep(mayBoot))
-	r.do(n.restart.BootScriptStep())
-	r.do(n.restart.WaitSteps()...)
-	m.returnToService(&r)
-	m.cleanUp(&r)
+	r.addSteps(n.params.SetStep())
+	r.addSteps(n.params.ArmStep())
+	r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+	r.addSteps(n.restart.CutPowerStep(mayTurnOff))
+	r.addSteps(n.kube.RemoveStep())
+	r.addSteps(m.etcd.JoinStep())
+	r.addSteps(n.restart.NetworkPowerOnStep(mayBoot))
+	r.addSteps(n.restart.BootScriptStep())
+	r.addSteps(n.restart.WaitSteps()...)
+	m.addReturnSteps(&r)
+	m.addCleanupSteps(&r)
 	return r
 }
 
-// rebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
-func (m master) rebuildUnreachable() (r runbook) {
+// planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
+func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, m.first.CheckIsOther, n.checkSaved)
-	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
+	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, m.first.CheckIsOther, n.checkSaved)
+	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returnGate.CanReinstall)
 
 	// Take the node out.
-	r.do(n.identifyByBMCStep())
-	r.do(outage.CanSpareStep())
-	r.do(outage.LockStep())
-	r.do(m.first.PromoteStep())
-	r.do(m.etcd.SnapshotStep(m.snapshot))
-	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
-	r.do(n.drain.Step(n.returns.CanReinstall))
-	r.do(outage.MayGoDownStep())
-	r.do(n.backupBeforeErasing)
-	r.do(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.drain.CheckCordoned, outage.Recheck))
-	r.do(m.etcd.LeaveStep(step.All(mayErase, n.bmc.CheckOff)))
-	r.do(n.kube.RemoveStep())
+	r.addSteps(n.identifyByBMCStep())
+	r.addSteps(outage.CanSpareStep())
+	r.addSteps(outage.LockStep())
+	r.addSteps(m.first.PromoteStep())
+	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
+	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.drain.Step(n.returnGate.CanReinstall))
+	r.addSteps(outage.MayGoDownStep())
+	r.addSteps(n.backupBeforeErasing)
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.drain.CheckCordoned, outage.Recheck))
+	r.addSteps(m.etcd.LeaveStep(step.All(mayErase, n.bmc.CheckOff)))
+	r.addSteps(n.kube.RemoveStep())
 
 	// Install the new system.
-	r.do(n.params.SetStep())
-	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
-	r.do(n.armWhileOffStep(mayErase))
-	r.do(m.etcd.JoinStep())
-	r.do(n.restart.NetworkPowerOnStep(step.All(mayErase, n.params.CheckArmed)))
-	r.do(n.restart.BootScriptStep())
-	r.do(n.restart.WaitSteps()...)
-	m.returnToService(&r)
-	m.cleanUp(&r)
+	r.addSteps(n.params.SetStep())
+	r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+	r.addSteps(n.armWhileOffStep(mayErase))
+	r.addSteps(m.etcd.JoinStep())
+	r.addSteps(n.restart.NetworkPowerOnStep(step.All(mayErase, n.params.CheckArmed)))
+	r.addSteps(n.restart.BootScriptStep())
+	r.addSteps(n.restart.WaitSteps()...)
+	m.addReturnSteps(&r)
+	m.addCleanupSteps(&r)
 	return r
 }
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
-func (m master) finishRebuild() (r runbook) {
-	r.do(m.node.machine.IdentifyStep())
-	m.returnToService(&r)
-	r.do(m.node.kube.UncordonLeftStep())
+func (m masterRunbooks) planFinishRebuild() (r runbook) {
+	r.addSteps(m.node.machine.IdentifyStep())
+	m.addReturnSteps(&r)
+	r.addSteps(m.node.kube.UncordonLeftStep())
 	return r
 }
 
-func (m master) returnToService(r *runbook) {
+func (m masterRunbooks) addReturnSteps(r *runbook) {
 	n := m.node
-	r.do(n.params.DisarmStep("disarm"))
-	r.do(n.outage.MemberStep())
-	r.do(n.files.RestoreSteps()...)
-	r.do(controlplane.APIServerStep(n.machine))
-	r.do(n.kube.RejoinStep())
-	r.do(controlplane.AudiencesStep(n.machine))
-	r.do(n.docs.Steps()...)
+	r.addSteps(n.params.DisarmStep("disarm"))
+	r.addSteps(n.outage.MemberStep())
+	r.addSteps(n.files.RestoreSteps()...)
+	r.addSteps(controlplane.APIServerStep(n.machine))
+	r.addSteps(n.kube.RejoinStep())
+	r.addSteps(controlplane.AudiencesStep(n.machine))
+	r.addSteps(n.docs.Steps()...)
 	n.addValidation(r)
-	r.do(n.outage.IsBackStep())
-	r.do(n.files.FinishStep())
+	r.addSteps(n.outage.IsBackStep())
+	r.addSteps(n.files.FinishStep())
 }
 
-func (m master) cleanUp(r *runbook) {
+func (m masterRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	r.atEnd(n.params.DisarmStep("final-disarm"))
-	r.atEnd(n.restart.HostKeyAtEndSteps()...)
-	r.atEnd(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
-	r.atEnd(n.bmc.AtEndStep())
-	r.atEnd(m.etcd.AtEndStep(outage.Cluster, n.disks.MayHaveErased))
-	r.atEnd(outage.UnlockStep())
+	r.addFinally(n.params.DisarmStep("final-disarm"))
+	r.addFinally(n.restart.HostKeyAtEndSteps()...)
+	r.addFinally(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
+	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(m.etcd.AtEndStep(outage.Cluster, n.disks.MayHaveErased))
+	r.addFinally(outage.UnlockStep())
 }
 
-func (m master) preRebuild() (r runbook) {
+func (m masterRunbooks) planPreRebuild() (r runbook) {
 	lock, promote := m.node.outage.LockStep(), m.first.PromoteStep()
 	lock.Done = promote.Done // without a promotion, no lock is needed
-	r.do(lock)
-	r.do(promote)
-	r.atEnd(m.node.outage.UnlockStep())
+	r.addSteps(lock)
+	r.addSteps(promote)
+	r.addFinally(m.node.outage.UnlockStep())
 	return r
 }
 
-func (m master) prepareEtcd() (r runbook) {
+func (m masterRunbooks) planPrepareEtcd() (r runbook) {
 	n := m.node
 	r.checkAtPlanning(n.outage.CouldSpare)
 
-	r.do(n.machine.IdentifyStep())
-	r.do(n.outage.CanSpareStep())
-	r.do(n.outage.LockStep())
-	r.do(m.etcd.SnapshotStep(m.snapshot))
-	r.do(m.etcd.LeaveStep(step.All(n.outage.CanSpare, n.machine.CheckSameBoot)))
-	r.do(m.etcd.StopStep())
-	r.do(m.etcd.JoinStep())
+	r.addSteps(n.machine.IdentifyStep())
+	r.addSteps(n.outage.CanSpareStep())
+	r.addSteps(n.outage.LockStep())
+	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
+	r.addSteps(m.etcd.LeaveStep(step.All(n.outage.CanSpare, n.machine.CheckSameBoot)))
+	r.addSteps(m.etcd.StopStep())
+	r.addSteps(m.etcd.JoinStep())
 
-	r.atEnd(n.outage.UnlockStep())
+	r.addFinally(n.outage.UnlockStep())
 	return r
 }
 
-func (m master) wipe() (r runbook) {
+func (m masterRunbooks) planWipe() (r runbook) {
 	n := m.node
 	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckIsOther) // the node stays armed, and anyone may boot it
-	mayErase := step.All(n.returns.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
+	mayErase := step.All(n.returnGate.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
 		n.outage.Recheck, step.EndDryRun, n.checkSaved)
-	r.checkAtPlanning(isPrepared, n.outage.CouldGoDown, n.returns.CanReinstall)
+	r.checkAtPlanning(isPrepared, n.outage.CouldGoDown, n.returnGate.CanReinstall)
 
-	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	r.do(n.outage.MayGoDownStep())
-	r.do(n.outage.LockStep())
-	r.do(n.backupBeforeErasing)
-	r.do(n.bmc.CheckStep("bmc-check", mayErase))
-	r.do(n.disks.WipeStep(mayErase))
-	r.do(n.params.ArmStep())
+	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.addSteps(n.outage.MayGoDownStep())
+	r.addSteps(n.outage.LockStep())
+	r.addSteps(n.backupBeforeErasing)
+	r.addSteps(n.bmc.CheckStep("bmc-check", mayErase))
+	r.addSteps(n.disks.WipeStep(mayErase))
+	r.addSteps(n.params.ArmStep())
 
-	r.atEnd(n.bmc.AtEndStep())
-	r.atEnd(n.outage.UnlockStep())
+	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(n.outage.UnlockStep())
 	return r
 }
 
-func (m master) postRebuildKube() (r runbook) {
+func (m masterRunbooks) planPostRebuildKube() (r runbook) {
 	n := m.node
-	r.do(n.kube.RejoinStep())
-	r.do(controlplane.AudiencesStep(n.machine))
-	r.do(controlplane.APIServerStep(n.machine))
-	r.do(n.outage.IsBackStep())
-	r.do(n.files.FinishStep())
-	r.do(n.kube.UncordonLeftStep())
+	r.addSteps(n.kube.RejoinStep())
+	r.addSteps(controlplane.AudiencesStep(n.machine))
+	r.addSteps(controlplane.APIServerStep(n.machine))
+	r.addSteps(n.outage.IsBackStep())
+	r.addSteps(n.files.FinishStep())
+	r.addSteps(n.kube.UncordonLeftStep())
 	return r
 }
 
-// postUpgrade runs CSM's scripts. The documentation package has them in a folder for the release, or
+// planPostUpgrade runs CSM's scripts. The documentation package has them in a folder for the release, or
 // since CSM 1.3 in a common folder.
-func (m master) postUpgrade() (r runbook) {
+func (m masterRunbooks) planPostUpgrade() (r runbook) {
 	inDocs := func(script string) []string {
 		const folder = "/usr/share/doc/csm/upgrade/"
 		return []string{folder + "scripts/k8s/" + script, folder + "1.2/scripts/k8s/" + script}
 	}
-	r.do(m.class.sameImageStep())
-	r.do(m.class.scriptStep("networking", "apply the networking manifests",
+	r.addSteps(m.class.sameImageStep())
+	r.addSteps(m.class.scriptStep("networking", "apply the networking manifests",
 		"Check the pods of weave and multus.", "/srv/cray/scripts/common/apply-networking-manifests.sh"))
-	r.do(m.class.scriptStep("coredns", "spread the pods of CoreDNS over the nodes",
+	r.addSteps(m.class.scriptStep("coredns", "spread the pods of CoreDNS over the nodes",
 		"Check the pods of CoreDNS.", inDocs("apply-coredns-pod-affinity.sh")...))
-	r.do(m.class.scriptStep("control-plane", "upgrade the control plane of Kubernetes",
+	r.addSteps(m.class.scriptStep("control-plane", "upgrade the control plane of Kubernetes",
 		"Check the output of kubeadm on the master.", inDocs("upgrade_control_plane.sh")...))
 	return r
 }

@@ -43,22 +43,22 @@ func requireMasters(t *testing.T, w *fakes.Cluster, names ...string) {
 }
 
 func firstMaster(t *testing.T, w *fakes.Cluster) any {
-	first, _ := bss.GetMeta(entry(t, w, bss.Global), "first-master-hostname")
+	first, _ := bss.GetMeta(getBSSEntry(t, w, bss.Global), "first-master-hostname")
 	return first
 }
 
-func threeMasters(t *testing.T) *fakes.Cluster {
+func newThreeMasterCluster(t *testing.T) *fakes.Cluster {
 	return fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 1})
 }
 
 // Masters are rebuilt one after another, the first one included.
 func TestRebuildMasters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		for _, host := range []string{"ncn-m002", "ncn-m001", "ncn-m003"} {
 			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(host), ncn.Master, ncn.Image("ncn-images/k8s", "0.1.110")))
 			require.Equal(t, 2, w.Machine(host).Generation())
-			require.False(t, armed(t, w, host))
+			require.False(t, isArmed(t, w, host))
 			requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
 		}
 		require.Equal(t, "ncn-m002", firstMaster(t, w), "the first that could be promoted")
@@ -71,7 +71,7 @@ func TestRebuildMasters(t *testing.T) {
 // The verbs one by one, in the order of the lifecycle API, do the same.
 func TestVerbsOfAMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		site := w.Site()
 		h := site.Host("ncn-m001")
 		require.ErrorContains(t, ncn.Wipe(t.Context(), h, ncn.Master), "operation etcd-prepare")
@@ -106,7 +106,7 @@ func TestVerbsOfAMaster(t *testing.T) {
 // I1: the first master is not wiped, because its next boot would create a new cluster.
 func TestWipeRefusesTheFirstMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		h := w.Site().Host("ncn-m001")
 		require.NoError(t, ncn.PrepareEtcd(t.Context(), h))
 		err := ncn.Wipe(t.Context(), h, ncn.Master)
@@ -158,7 +158,7 @@ func TestMastersThatAreNeeded(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := threeMasters(t)
+				w := newThreeMasterCluster(t)
 				if c.before != nil {
 					c.before(t, w)
 				}
@@ -175,7 +175,7 @@ func TestMastersThatAreNeeded(t *testing.T) {
 
 func TestRebootOfAMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		boot := w.Machine("ncn-m002").BootID()
 		require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-m002")))
 		require.NotEqual(t, boot, w.Machine("ncn-m002").BootID())
@@ -187,7 +187,7 @@ func TestRebootOfAMaster(t *testing.T) {
 // power-off.
 func TestRebootLooksAtTheMastersAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		site := w.Site()
 		boot := w.Machine("ncn-m002").BootID()
 		p, err := site.Host("ncn-m002").Plan(t.Context(), ncn.OpReboot)
@@ -202,7 +202,7 @@ func TestRebootLooksAtTheMastersAgain(t *testing.T) {
 // Two rebuilds of masters that begin at once: the second waits or is refused, and etcd keeps its quorum.
 func TestTwoMastersAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		ends := make(chan error, 2)
 		for _, host := range []string{"ncn-m002", "ncn-m003"} {
 			go func() { ends <- ncn.Rebuild(t.Context(), w.Site().Host(host), ncn.Master) }()
@@ -253,7 +253,7 @@ func TestRebootOfAMasterAndRebuildOfAnother(t *testing.T) {
 // I1: a master that is being turned off is not promoted: it would create a new cluster at its boot.
 func TestPromotionSparesAMasterThatIsRebooted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		var promoted error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == string(power.ActionSoftOff) {
@@ -270,7 +270,7 @@ func TestPromotionSparesAMasterThatIsRebooted(t *testing.T) {
 // I1: a reboot whose checks begin while its master is being promoted, and end afterwards, is refused.
 func TestRebootSeesAPromotionThatEndsDuringItsChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		site := w.Site()
 		p, err := site.Host("ncn-m002").Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)
@@ -304,7 +304,7 @@ func TestRebootSeesAPromotionThatEndsDuringItsChecks(t *testing.T) {
 // I1: a master does not leave etcd for [ncn.PrepareEtcd] while another one is being prepared or turned off.
 func TestPrepareEtcdWhileAnotherMasterIsOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		w.OnCall(func(c fakes.Call) error {
 			if c.Name == "remove" || c.Name == "ncn.etcd-stop" {
 				time.Sleep(time.Second) // both have seen a healthy cluster, and neither is back
@@ -321,7 +321,7 @@ func TestPrepareEtcdWhileAnotherMasterIsOut(t *testing.T) {
 		require.Len(t, members, 3)
 	})
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		var prepared error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == string(power.ActionSoftOff) {
@@ -335,13 +335,13 @@ func TestPrepareEtcdWhileAnotherMasterIsOut(t *testing.T) {
 	})
 }
 
-// unreadRun is a journal of which one run cannot be read now.
-type unreadRun struct {
+// unreadableRunJournal is a journal of which one run cannot be read now.
+type unreadableRunJournal struct {
 	*journal.Memory
 	run string
 }
 
-func (j unreadRun) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
+func (j unreadableRunJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	if run == j.run {
 		return nil, lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "etcd: leader changed")
 	}
@@ -351,24 +351,24 @@ func (j unreadRun) Records(ctx context.Context, run string) ([]lifecycle.Record,
 // A run that cannot be read may be that of another master: its state is unknown, and not "ended" (I1, I9).
 func TestRebootRefusedWhileAnotherRunIsUnreadable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		site := w.Site()
-		site.Journal = unreadRun{w.Journal(), stopVerbAfter(t, "lock", ncn.Reboot, site.Host("ncn-m003"))}
+		site.Journal = unreadableRunJournal{w.Journal(), stopVerbAfter(t, "lock", ncn.Reboot, site.Host("ncn-m003"))}
 		err := ncn.Reboot(t.Context(), site.Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
 		require.Equal(t, 1, w.Machine("ncn-m002").Generation())
-		require.Zero(t, count(w, fakes.PowerSet, ""))
+		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 	})
 }
 
 // A master that refuses its wipe after it has left etcd joins again, with the system that it had.
 func TestMasterThatRefusesItsWipeJoinsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.EtcdChange && c.Name == "remove" {
-				w.Machine("ncn-m002").Disks(func(disks []*fakes.Device) []*fakes.Device { return extraDisk(disks) })
+				w.Machine("ncn-m002").Disks(func(disks []*fakes.Device) []*fakes.Device { return appendExtraDisk(disks) })
 			}
 			return nil
 		})
@@ -404,7 +404,7 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 // A wipe that stops before its first write leaves the master as it was: it joins again, and may have pods.
 func TestMasterWhoseDiskIsHeldJoinsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		w.Machine("ncn-m002").Disks(func(disks []*fakes.Device) []*fakes.Device {
 			disks[2].Children[0].Children[0].Held = true
 			return disks
@@ -448,7 +448,7 @@ func TestCheckKnowsMastersThatAreNeeded(t *testing.T) {
 // A master whose etcd stops after the plan was made, while its kubelet runs, is seen before the power-off.
 func TestRebootLooksAtEtcdAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		site := w.Site()
 		p, err := site.Host("ncn-m002").Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)

@@ -20,20 +20,20 @@ import (
 
 // node holds the components that the runbooks of all roles use. Each component has only its own transports and facts. A runbook must not use a component whose transports its procedure does not require.
 type node struct {
-	state    recoveryState
-	machine  machine.Machine
-	outage   gate.Outage // for a plan without a drain; plans with a drain use drain.Outage
-	kube     kubenode.Node
-	drain    kubenode.Drain
-	services kubenode.Services
-	files    files.Backup
-	disks    disk.Wiper
-	params   boot.Params
-	bmc      boot.BMC
-	restart  *boot.Restart
-	returns  boot.Return
-	docs     docs.Installer
-	tests    *goss.Validator // nil if the plan runs no tests
+	state      recoveryState
+	machine    machine.Machine
+	outage     gate.Outage // for a plan without a drain; plans with a drain use drain.Outage
+	kube       kubenode.Node
+	drain      kubenode.Drain
+	services   kubenode.Services
+	files      files.Backup
+	disks      disk.Wiper
+	params     boot.Params
+	bmc        boot.BMC
+	restart    *boot.Restart
+	returnGate boot.Return
+	docs       docs.Installer
+	tests      *goss.Validator // nil if the plan runs no tests
 
 	backupBeforeErasing lifecycle.Step
 	checkSaved          step.Check // refuses to erase unless the backup has the files, labels and taints
@@ -42,8 +42,8 @@ type node struct {
 // newNode connects the components to the site and the facts, without I/O.
 func (p *planner) newNode() node {
 	s, f := p.site, p.facts
-	m, reinstalls, installs := f.machine(s), p.spec.Op == OpRebuild, f.installs(p.spec.Op)
-	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, s.Timeouts.boot())
+	m, reinstalls, installs := f.newMachine(s), p.spec.Op == OpRebuild, f.installsSystem(p.spec.Op)
+	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, s.Timeouts.bootTimeout())
 	n := node{
 		state:    f.recoveryState,
 		machine:  m,
@@ -73,8 +73,8 @@ func (p *planner) newNode() node {
 	}
 	n.drain = kubenode.Drain{
 		Node: n.kube, Outage: n.outage.WithDrain(), Services: n.services,
-		Policy: p.spec.Drain.policy(), Timeout: p.spec.Drain.timeout(s.Timeouts.Drain),
-		GoesDown: p.spec.Op.returnsNode(), RemovesNode: reinstalls,
+		Policy: p.spec.Drain.policyOrDefault(), Timeout: p.spec.Drain.timeoutOrDefault(s.Timeouts.Drain),
+		GoesDown: p.spec.Op.returnsNodeToService(), RemovesNode: reinstalls,
 	}
 	n.restart = &boot.Restart{
 		Machine: m, BMC: n.bmc, BSS: s.BSS, Settle: s.settleTime(), Timeout: bootTimeout,
@@ -87,20 +87,20 @@ func (p *planner) newNode() node {
 	if f.FromDisk && f.isInService() && p.spec.Op == OpReboot {
 		n.restart.Image, n.restart.FromDisk = "", true
 	}
-	n.returns = boot.Return{
+	n.returnGate = boot.Return{
 		Params: n.params, BMC: n.bmc, Inventory: s.Inventory, Kube: s.Kube,
 		Installs: installs, AllowErase: p.spec.AllowErase && !f.NoBMC, Unreachable: f.Unreachable,
 	}
 	if s.IMS != nil {
-		n.returns.ImageName = s.IMS.ImageName
+		n.returnGate.ImageName = s.IMS.ImageName
 	}
 	return n
 }
 
 func (p *planner) newServices() kubenode.Services {
 	return kubenode.Services{
-		API: p.site.Kube, Machine: p.facts.machine(p.site), Inventory: p.site.Inventory,
-		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.uses(viaCFS), UsesCPS: p.facts.uses(viaCPS),
+		API: p.site.Kube, Machine: p.facts.newMachine(p.site), Inventory: p.site.Inventory,
+		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.usesTransport(viaCFS), UsesCPS: p.facts.usesTransport(viaCPS),
 		Images: p.facts.Images, Projections: p.facts.Projections, IsHalfBuilt: p.facts.HalfBuilt,
 		WaivesPostgres: p.site.isWaived(waivePostgres), WaivesCFS: p.site.isWaived(waiveConfiguration),
 	}
@@ -109,7 +109,7 @@ func (p *planner) newServices() kubenode.Services {
 func (p *planner) newBackup() files.Backup {
 	s, f := p.site, p.facts
 	b := files.Backup{
-		Machine: f.machine(s), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
+		Machine: f.newMachine(s), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
 		Prefix: f.Backup, Record: f.Record, Source: f.Source, Installs: f.LacksFiles || p.spec.Op == OpRebuild,
 		Info:     backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
 		IsChosen: f.SourceIsChosen,
@@ -124,7 +124,7 @@ func (p *planner) newBackup() files.Backup {
 func (p *planner) newParams() boot.Params {
 	f := p.facts
 	params := boot.Params{
-		Machine: p.facts.machine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, Arms: p.spec.Op == OpRebuild && !f.Finishes,
+		Machine: p.facts.newMachine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, Arms: p.spec.Op == OpRebuild && !f.Finishes,
 		Running: boot.System{Wiped: f.Wiped, LiveDir: f.LiveDir, RunningImage: f.RunningImage},
 	}
 	if !f.NoBSS {
@@ -134,13 +134,13 @@ func (p *planner) newParams() boot.Params {
 }
 
 func (p *planner) newValidator() *goss.Validator {
-	if p.spec.Op != OpValidate && p.spec.Validate == nil && !p.facts.uses(viaChecks) {
+	if p.spec.Op != OpValidate && p.spec.Validate == nil && !p.facts.usesTransport(viaChecks) {
 		return nil
 	}
 	args := cmp.Or(p.spec.Validate, &ValidateArgs{})
 	return &goss.Validator{
-		Machine: p.facts.machine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
-		Suites: args.Suites, Window: args.window(p.site.Timeouts.Validation), Report: p.hooks.report, Kube: p.site.Kube,
+		Machine: p.facts.newMachine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
+		Suites: args.Suites, Window: args.retryWindow(p.site.Timeouts.Validation), Report: p.hooks.report, Kube: p.site.Kube,
 		Waiver: func(title string) string { return p.spec.Waive[waiveTest+title] },
 	}
 }

@@ -32,7 +32,7 @@ type NodeCommand struct {
 // Check refuses a malformed command as Invalid, without I/O.
 func (c NodeCommand) Check() error {
 	switch {
-	case !suiteName.MatchString(c.Name):
+	case !suiteNamePattern.MatchString(c.Name):
 		return lifecycle.Invalid.Errorf("%.100q is not the name of a command; use a-z, 0-9 and hyphens", c.Name)
 	case strings.TrimSpace(c.Script) == "":
 		return lifecycle.Invalid.Errorf("the command %s has no script; give one", c.Name)
@@ -59,7 +59,7 @@ type CommandNames struct {
 }
 
 // selectCommands records the commands for the node, so that a resumed run has the same steps.
-func (r *reader) selectCommands(ctx context.Context) error {
+func (r *factReader) selectCommands(ctx context.Context) error {
 	before, badBefore := commandNames(ctx, r.site, r.site.BeforeNode, r.facts.Node.Role)
 	after, badAfter := commandNames(ctx, r.site, r.site.AfterNode, r.facts.Node.Role)
 	r.facts.Commands = CommandNames{before, after}
@@ -78,7 +78,7 @@ func commandNames(ctx context.Context, s *Site, commands []NodeCommand, role lif
 			return nil, lifecycle.Invalid.Errorf("the site has two commands named %s; rename one", c.Name)
 		}
 		if c.On != "" {
-			if _, err := s.node(ctx, c.On); err != nil {
+			if _, err := s.findNode(ctx, c.On); err != nil {
 				return nil, lifecycle.KindOf(err).Errorf("the command %s cannot run on %.100q: %w", c.Name, c.On, err)
 			}
 		}
@@ -96,9 +96,9 @@ func checkCommandHosts(ctx context.Context, s *Site, f Facts) error {
 		if c.On == "" || !c.appliesTo(f.Node.Role) {
 			continue
 		}
-		on, err := s.node(ctx, c.On)
+		on, err := s.findNode(ctx, c.On)
 		if err == nil {
-			_, err = s.machine(on).Identify(ctx)
+			_, err = s.newMachine(on).Identify(ctx)
 		}
 		if err != nil {
 			return cmp.Or(ctx.Err(), lifecycle.Precondition.Errorf(
@@ -125,7 +125,7 @@ func (p *planner) commandSteps(when string, names []string, commands []NodeComma
 				if at < 0 {
 					return lifecycle.Invalid.Errorf("the site no longer has the command %s; add it again", name)
 				}
-				on, err := p.site.node(ctx, cmp.Or(c.On, node.Name))
+				on, err := p.site.findNode(ctx, cmp.Or(c.On, node.Name))
 				if err != nil {
 					return err
 				}
@@ -133,7 +133,7 @@ func (p *planner) commandSteps(when string, names []string, commands []NodeComma
 					lifecycle.Remark(ctx, "skipped: the node did not answer at planning")
 					return nil
 				}
-				_, err = p.site.machine(on).RunFenced(ctx, lifecycle.Command{
+				_, err = p.site.newMachine(on).RunFenced(ctx, lifecycle.Command{
 					Name: "site." + c.Name, Script: "IFS= read -r NODE\nexport NODE\n" + c.Script, Args: []string{node.Name},
 				})
 				return err

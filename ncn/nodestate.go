@@ -56,7 +56,7 @@ const stateTimeout = 30 * time.Second
 // Errors: Invalid, NotFound, and those of the inventory. Other errors are in [NodeState.Errors].
 func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, error) {
 	var nodes []lifecycle.Node
-	err := s.need(viaInventory)
+	err := s.requireTransports(viaInventory)
 	switch {
 	case err == nil && len(hosts) == 0:
 		nodes, err = s.Inventory.Nodes(ctx)
@@ -67,9 +67,9 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 		return nil, lifecycle.Wrap(err, "ncn.NodeStates", "")
 	}
 	outages, kubeErr := map[string]lifecycle.Outage{}, error(nil)
-	hasKube := s.need(viaKube) == nil
+	hasKube := s.requireTransports(viaKube) == nil
 	if hasKube {
-		kubeErr = askBriefly(ctx, func(ctx context.Context) error {
+		kubeErr = callWithTimeout(ctx, func(ctx context.Context) error {
 			all, err := s.Out(ctx)
 			for _, o := range all {
 				outages[o.Host] = o
@@ -78,7 +78,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 		})
 	}
 	states := mapParallel(nodes, func(node lifecycle.Node) NodeState {
-		o := s.observe(ctx, node)
+		o := s.observeNode(ctx, node)
 		outage, isOut := outages[node.Name]
 		switch {
 		case !hasKube || node.Role == lifecycle.Storage:
@@ -90,20 +90,20 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 		default:
 			o.state.Kubernetes = "ready"
 		}
-		o.state.Problems = o.problems()
+		o.state.Problems = o.listProblems()
 		return o.state
 	})
 	return states, lifecycle.Wrap(ctx.Err(), "ncn.NodeStates", "")
 }
 
-func askBriefly(ctx context.Context, ask func(context.Context) error) error {
+func callWithTimeout(ctx context.Context, ask func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
 	return guard.Call("the request", func() error { return ask(ctx) })
 }
 
 // nodeObservation is the state of a node, with the evidence for its problems.
-type observation struct {
+type nodeObservation struct {
 	state         NodeState
 	id            machine.Identity // zero if the node does not answer
 	resetsOverlay bool
@@ -112,44 +112,44 @@ type observation struct {
 	files         files.State
 }
 
-func (s *Site) observe(ctx context.Context, node lifecycle.Node) observation {
-	o := observation{files: files.State{OnNode: true}, state: NodeState{
+func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObservation {
+	o := nodeObservation{files: files.State{OnNode: true}, state: NodeState{
 		Node: node.Name, Role: node.Role, XName: node.XName, BMC: node.BMC, Errors: map[string]string{},
 	}}
 	ask := func(source string, applies bool, f func(context.Context) error) {
 		if !applies {
 			return
 		}
-		if err := askBriefly(ctx, f); err != nil {
+		if err := callWithTimeout(ctx, f); err != nil {
 			o.state.Errors[source] = err.Error()
 		}
 	}
-	ask("power", s.need(viaPower) == nil && node.BMC != "", func(ctx context.Context) (err error) {
-		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.machine(node)}.Address())
+	ask("power", s.requireTransports(viaPower) == nil && node.BMC != "", func(ctx context.Context) (err error) {
+		o.state.Power, err = s.Power.State(ctx, boot.BMC{Machine: s.newMachine(node)}.Address())
 		return err
 	})
-	ask("bss", s.need(viaBSS) == nil && node.XName != "", func(ctx context.Context) error {
+	ask("bss", s.requireTransports(viaBSS) == nil && node.XName != "", func(ctx context.Context) error {
 		e, err := s.BSS.Get(ctx, node.XName)
 		if err == nil {
 			o.state.Armed, o.state.Boots, o.resetsOverlay = bss.Armed(e), boot.ImageOf(e.Params), boot.ResetsOverlay(e.Params)
 		}
 		return err
 	})
-	ask("node", s.need(viaExec) == nil && o.state.Power != power.Off, func(ctx context.Context) error {
-		id, err := s.machine(node).Identify(ctx)
+	ask("node", s.requireTransports(viaExec) == nil && o.state.Power != power.Off, func(ctx context.Context) error {
+		id, err := s.newMachine(node).Identify(ctx)
 		if err == nil {
 			o.id, o.state.Runs = id, boot.ImageOf(id.CmdLine)
 		}
 		return err
 	})
-	ask("backups", s.need(viaBackups) == nil, func(ctx context.Context) error {
-		state, err := files.Backup{Machine: s.machine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.ReadState(ctx, o.id)
+	ask("backups", s.requireTransports(viaBackups) == nil, func(ctx context.Context) error {
+		state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.ReadState(ctx, o.id)
 		if err == nil {
 			o.files = state
 		}
 		return err
 	})
-	ask("journal", s.need(viaJournal) == nil, func(ctx context.Context) error {
+	ask("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
 		heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node.Name})
 		if i := slices.IndexFunc(heads, func(h lifecycle.Head) bool { return !h.ReadOnly && opOfKind(h.Kind) != "" }); i >= 0 {
 			o.state.LastRun, o.state.LastRunState = heads[i].Run, heads[i].State
@@ -159,7 +159,7 @@ func (s *Site) observe(ctx context.Context, node lifecycle.Node) observation {
 	return o
 }
 
-func (o observation) problems() []Problem {
+func (o nodeObservation) listProblems() []Problem {
 	answers, isStorage := o.id.Boot != "", o.state.Role == lifecycle.Storage
 	rebuild := Problem{Repair: OpRebuild, Unreachable: !answers}
 	if !o.files.OnNode {

@@ -19,14 +19,14 @@ func repairsOf(t *testing.T, site *ncn.Site, host string) []ncn.Problem {
 }
 
 func TestNodeStatesOfAHealthyCluster(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		w.Fail(fakes.PowerState.On("ncn-w002"), lifecycle.Unavailable)
 		states, err := w.Site().NodeStates(t.Context())
 		require.NoError(t, err)
 		require.Len(t, states, 9)
 		for _, s := range states {
 			require.Empty(t, s.Problems, s.Node)
-			require.Equal(t, booted(t, w, s.Node), s.Runs)
+			require.Equal(t, bootedImage(t, w, s.Node), s.Runs)
 			require.Equal(t, s.Runs, s.Boots)
 			require.Equal(t, s.Role != lifecycle.Storage, s.Kubernetes == "ready", s.Node)
 			require.Equal(t, s.Node == "ncn-w002", s.Errors["power"] != "", s.Node)
@@ -47,7 +47,7 @@ func TestNodeStatesNameTheRepairs(t *testing.T) {
 		{"ncn-s001", "wipe"}, {"ncn-s001", "boot"}, {"ncn-s001", "restore"},
 	} {
 		t.Run(c.host+" "+c.step, func(t *testing.T) {
-			inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 				site, role := w.Site(), roleByName(c.host)
 				keys, _ := w.Machine(c.host).ReadFile("/root/.ssh/authorized_keys")
 				_, err := cancelVerbAfter(t, w, c.step, ncn.OpRebuild, site.Host(c.host), role)

@@ -71,7 +71,7 @@ func opTable() []opInfo {
 }
 
 // lookUpInfo returns the zero opInfo for an unknown operation.
-func (o Op) info() opInfo {
+func (o Op) lookUpInfo() opInfo {
 	for _, info := range opTable() {
 		if info.op == o {
 			return info
@@ -90,7 +90,7 @@ func Ops() []Op {
 }
 
 // Summary describes the operation in one line. An unknown operation has the summary "".
-func (o Op) Summary() string { return o.info().summary }
+func (o Op) Summary() string { return o.lookUpInfo().summary }
 
 // Kind returns the kind of the operation's plans and runs, such as "ncn.rebuild". Upgrades and
 // rollbacks have no runs of their own kind: they consist of rebuilds and post-upgrades.
@@ -108,7 +108,7 @@ func opOfKind(kind string) Op {
 
 // Uses reports whether the operation uses the field of [Spec] with that JSON name.
 func (o Op) Uses(field string) bool {
-	return slices.Contains(strings.Fields("op hosts role policy "+o.info().fields), field)
+	return slices.Contains(strings.Fields("op hosts role policy "+o.lookUpInfo().fields), field)
 }
 
 // Erases reports whether the operation erases disks, and so requires [Spec.Role]. A reboot erases
@@ -121,11 +121,11 @@ func (o Op) Disrupts() bool { return o == OpRestore || o.needsSpareCapacity() }
 
 // needsSpareCapacity reports whether the cluster must be able to do without the node.
 func (o Op) needsSpareCapacity() bool {
-	return o.returnsNode() || o.isOneOf(OpWipe, OpDrain, OpPrepareEtcd, OpPowerOff, OpPowerCycle)
+	return o.returnsNodeToService() || o.isOneOf(OpWipe, OpDrain, OpPrepareEtcd, OpPowerOff, OpPowerCycle)
 }
 
-// returnsNode reports whether the operation takes a node out of service, and returns it.
-func (o Op) returnsNode() bool { return o.Rebuilds() || o.restartsInPlace() }
+// returnsNodeToService reports whether the operation takes a node out of service, and returns it.
+func (o Op) returnsNodeToService() bool { return o.Rebuilds() || o.restartsInPlace() }
 
 // Rebuilds reports whether the operation reinstalls nodes, and returns them to service.
 func (o Op) Rebuilds() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpRollback) }
@@ -133,7 +133,7 @@ func (o Op) Rebuilds() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpRollback)
 func (o Op) restartsInPlace() bool { return o.isOneOf(OpReboot, OpMaintain) }
 
 // isRestart reports whether the operation is a reboot, a maintenance or a power operation. Its procedure depends on the node's power and boot state.
-func (o Op) restarts() bool {
+func (o Op) isRestart() bool {
 	return o.restartsInPlace() || o.isOneOf(OpPowerOn, OpPowerOff, OpPowerCycle)
 }
 

@@ -35,7 +35,7 @@ func newOptions(opts []Option) options {
 }
 
 // checkOnlyHooks refuses all options except hooks, for a call that already has its Spec and starts no run.
-func (o options) onlyHooks() error {
+func (o options) checkOnlyHooks() error {
 	if !reflect.ValueOf(o.spec).IsZero() || len(o.run) > 0 {
 		return lifecycle.Invalid.Errorf("this call takes only the options Before, After and Reporting")
 	}
@@ -43,7 +43,7 @@ func (o options) onlyHooks() error {
 }
 
 // checkOnlyField refuses all options except the named one. unset clears that option's field of Spec.
-func (o options) onlyField(option string, unset func(*Spec)) error {
+func (o options) checkOnlyField(option string, unset func(*Spec)) error {
 	if unset(&o.spec); !reflect.ValueOf(o).IsZero() {
 		return lifecycle.Invalid.Errorf("this call takes only the option %s", option)
 	}

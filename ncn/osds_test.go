@@ -14,14 +14,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func fourStorageNodes(t *testing.T) *fakes.Cluster {
+func newFourStorageCluster(t *testing.T) *fakes.Cluster {
 	return fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4})
 }
 
 // A full rebuild moves the data of the OSDs away, destroys them, and has new ones at its end.
 func TestDestroyOSDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fourStorageNodes(t)
+		w := newFourStorageCluster(t)
 		plan, err := w.Site().Host("ncn-s001").Plan(t.Context(), ncn.OpRebuild, ncn.Storage, ncn.DestroyOSDs())
 		require.NoError(t, err)
 		_, err = lifecycle.DryRun(t.Context(), plan)
@@ -35,8 +35,8 @@ func TestDestroyOSDs(t *testing.T) {
 		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()))
 		w.OnCall(nil, nil)
 		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
-		require.False(t, armed(t, w, "ncn-s001"))
-		require.Equal(t, "HEALTH_OK\n", health(w))
+		require.False(t, isArmed(t, w, "ncn-s001"))
+		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
 		osds, _, _ := w.Ceph("osd", "ls-tree", "ncn-s001")
 		require.Equal(t, "0\n1\n", osds)
 	})
@@ -54,7 +54,7 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 		says  string
 	}{
 		"too few nodes":             {func(_ *testing.T, w *fakes.Cluster) { w.Ceph("osd", "out", "6", "7") }, "the pool data has 3 copies on as many nodes, and 2 other nodes"},
-		"an OSD of another cluster": {disk(func(d *fakes.Device) { d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1" }), "is no OSD of this Ceph cluster"},
+		"an OSD of another cluster": {disk(func(d *fakes.Device) { d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1" }), "is not an OSD of this Ceph cluster"},
 		"a file system":             {disk(func(d *fakes.Device) { d.Children, d.Signature = nil, "xfs" }), `carries "xfs"`},
 		"volumes that do not show":  {disk(func(d *fakes.Device) { d.Children, d.Owner = nil, "ceph-1" }), "not active"},
 		"an OSD without a disk":     {disk(func(d *fakes.Device) { d.Children, d.Signature = nil, "" }), "none of its disks has that OSD"},
@@ -66,11 +66,11 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 				moved.Name, moved.WWN, moved.Children = "/dev/sdi", "0x5000c500a1b2c3d4", []*fakes.Device{&volume}
 				return append(disks, &moved)
 			})
-		}, "osd.2, which is on ncn-s002 for Ceph"},
+		}, "osd.2, which Ceph lists on ncn-s002"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fourStorageNodes(t)
+				w := newFourStorageCluster(t)
 				c.spoil(t, w)
 				before := len(w.Calls())
 				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
@@ -94,7 +94,7 @@ func TestDestroyOSDsGivesBack(t *testing.T) {
 	for _, step := range []string{"backup", "boot-device", "power-off"} {
 		t.Run(step, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := fourStorageNodes(t)
+				w := newFourStorageCluster(t)
 				w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
 					if !before && r.Type == lifecycle.RecordResult && r.Step == step {
 						w.Ceph("osd", "in", "0") // somebody needs it
@@ -104,7 +104,7 @@ func TestDestroyOSDsGivesBack(t *testing.T) {
 				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
 				require.ErrorContains(t, err, "needed again")
 				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
-				require.False(t, armed(t, w, "ncn-s001"))
+				require.False(t, isArmed(t, w, "ncn-s001"))
 				dump, _, _ := w.Ceph("osd", "dump")
 				require.NotContains(t, dump, " out ")
 			})
@@ -116,7 +116,7 @@ func TestDestroyOSDsGivesBack(t *testing.T) {
 func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 5})
-		check := keepsQuorum(t, w)
+		check := newStorageQuorumCheck(t, w)
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Name == "ncn.ceph-osd" && w.Machine("ncn-s002").Up() {
 				turnOff(t, w, "ncn-s002")
@@ -153,8 +153,8 @@ func TestCancelDuringTheMove(t *testing.T) {
 // I3: a node that somebody else turned off may have other disks now, which an armed boot would erase.
 func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fourStorageNodes(t)
-		run := stopAfter(t, w, "boot-device", ncn.DestroyOSDs())
+		w := newFourStorageCluster(t)
+		run := stopStorageRebuildAfter(t, w, "boot-device", ncn.DestroyOSDs())
 		turnOff(t, w, "ncn-s001")
 		w.Machine("ncn-s001").Disks(func(disks []*fakes.Device) []*fakes.Device {
 			added := *disks[3]
@@ -164,12 +164,12 @@ func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 		err := lifecycle.Resume(t.Context(), run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal()))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "turn it on")
-		require.False(t, armed(t, w, "ncn-s001"))
+		require.False(t, isArmed(t, w, "ncn-s001"))
 
 		turnOn(t, w, "ncn-s001")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 		require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-s001")))
-		require.Equal(t, "HEALTH_OK\n", health(w))
+		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), `/dev/sdz carries "xfs"`)
 	})
 }
@@ -177,13 +177,13 @@ func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 // I1: a retry does not turn off a monitor that the failed run has started again.
 func TestRetryOfDestroyOSDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fourStorageNodes(t)
-		withoutOSDs(t, w, "ncn-s001") // else Ceph needs its OSDs again
+		w := newFourStorageCluster(t)
+		removeOSDs(t, w, "ncn-s001") // else Ceph needs its OSDs again
 		w.Fail(fakes.Exec.Command("ncn.backup"), lifecycle.Denied)
 		var failed *lifecycle.StateError
 		require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), &failed)
 		turnOff(t, w, "ncn-s002")
-		w.OnCall(nil, keepsQuorum(t, w))
+		w.OnCall(nil, newStorageQuorumCheck(t, w))
 		err := lifecycle.Retry(t.Context(), failed.Run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal()))
 		w.OnCall(nil, nil)
 		require.ErrorContains(t, err, "started again")
@@ -193,7 +193,7 @@ func TestRetryOfDestroyOSDs(t *testing.T) {
 // A run that is killed while Ceph makes the new OSDs, and resumed, does not delete what they have on the node.
 func TestDestroyOSDsForgetsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fourStorageNodes(t)
+		w := newFourStorageCluster(t)
 		first := w.Journal().Controller("first")
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -220,15 +220,15 @@ func TestDestroyOSDsForgetsOnce(t *testing.T) {
 	})
 }
 
-// undecidedCeph gives the answer of Ceph while a node's OSDs are down and placement groups are peering, a few times.
-type undecidedCeph struct {
+// peeringCephRunner gives the answer of Ceph while a node's OSDs are down and placement groups are peering, a few times.
+type peeringCephRunner struct {
 	lifecycle.Runner
 	lifecycle.HostKeyKeeper
 	stopped *bool
 	times   *int
 }
 
-func (r undecidedCeph) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r peeringCephRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	*r.stopped = *r.stopped || cmd.Name == "ncn.ceph-service"
 	if cmd.Name == "ncn.ceph-empty" && *r.stopped && *r.times < 3 {
 		*r.times++
@@ -240,21 +240,21 @@ func (r undecidedCeph) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 // Ceph cannot always tell at once whether stopped OSDs are empty. That does not end a rebuild whose data took hours to move.
 func TestDestroyOSDsAsksCephAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fourStorageNodes(t)
+		w := newFourStorageCluster(t)
 		site, times := w.Site(), 0
-		site.Exec = undecidedCeph{site.Exec, site.Exec.(lifecycle.HostKeyKeeper), new(bool), &times}
+		site.Exec = peeringCephRunner{site.Exec, site.Exec.(lifecycle.HostKeyKeeper), new(bool), &times}
 		require.NoError(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()))
 		require.Equal(t, 3, times)
 	})
 }
 
-// silentCeph gives no answer about empty OSDs, like a ceph command that is killed.
-type silentCeph struct {
+// silentCephRunner gives no answer about empty OSDs, like a ceph command that is killed.
+type silentCephRunner struct {
 	lifecycle.Runner
 	lifecycle.HostKeyKeeper
 }
 
-func (r silentCeph) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r silentCephRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.ceph-empty" {
 		return lifecycle.Result{Stdout: []byte("\n")}, nil
 	}
@@ -264,9 +264,9 @@ func (r silentCeph) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.
 // I9: OSDs are empty only when Ceph says so.
 func TestDestroyOSDsNeedsAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := fourStorageNodes(t)
+		w := newFourStorageCluster(t)
 		site := w.Site()
-		site.Exec = silentCeph{site.Exec, site.Exec.(lifecycle.HostKeyKeeper)}
+		site.Exec = silentCephRunner{site.Exec, site.Exec.(lifecycle.HostKeyKeeper)}
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()), "without a message")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 	})

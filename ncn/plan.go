@@ -23,20 +23,20 @@ func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycl
 	const op = "ncn.Plan"
 	o := newOptions(opts)
 	if spec.hasPolicy() {
-		return nil, refused(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), op, "")
+		return nil, wrapRefusal(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), op, "")
 	}
-	if err := o.onlyHooks(); err != nil {
-		return nil, refused(err, op, "")
+	if err := o.checkOnlyHooks(); err != nil {
+		return nil, wrapRefusal(err, op, "")
 	}
-	b, err := resolve(ctx, s, spec, o.hooks)
+	b, err := resolveBatch(ctx, s, spec, o.hooks)
 	if err != nil {
-		return nil, refused(err, op, "")
+		return nil, wrapRefusal(err, op, "")
 	}
 	var plans []*lifecycle.Plan
 	for _, m := range b.members {
-		p, _, err := b.plan(ctx, m)
+		p, _, err := b.planMember(ctx, m)
 		if err != nil {
-			return nil, refused(err, op, m.Host)
+			return nil, wrapRefusal(err, op, m.Host)
 		}
 		plans = append(plans, p)
 	}
@@ -44,7 +44,9 @@ func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycl
 }
 
 // Planner returns a planner that rebuilds the steps of this package's plans from the journal, for [lifecycle.Resume]. Give the options [Before], [After] and [Reporting] of the original plan; the planner refuses other options. The planner reads nothing from the node or the site's services.
-func Planner(site *Site, opts ...Option) lifecycle.Planner { return site.replanner(newOptions(opts)) }
+func Planner(site *Site, opts ...Option) lifecycle.Planner {
+	return site.newResumePlanner(newOptions(opts))
+}
 
 const planTimeout = 10 * time.Minute
 
@@ -55,19 +57,19 @@ type planner struct {
 	spec   Spec
 	hooks  hooks
 	facts  Facts
-	reader *reader // fills in facts
-	width  int     // maximum number of nodes that the job takes out at once
+	reader *factReader // fills in facts
+	width  int         // maximum number of nodes that the job takes out at once
 }
 
 func newPlanner(site *Site, spec Spec, h hooks) *planner {
-	p := &planner{site: fenced(site), spec: spec, hooks: h}
+	p := &planner{site: newFencedSite(site), spec: spec, hooks: h}
 	p.site.waivers, p.width = &p.spec.Waive, spec.Policy.Width
-	p.reader = &reader{site: p.site, spec: &p.spec, facts: &p.facts}
+	p.reader = &factReader{site: p.site, spec: &p.spec, facts: &p.facts}
 	return p
 }
 
 func (p *planner) findNode(ctx context.Context, name string) error {
-	node, err := p.site.node(ctx, name)
+	node, err := p.site.findNode(ctx, name)
 	if err != nil {
 		return err
 	}
@@ -79,7 +81,7 @@ func (p *planner) setNode(node lifecycle.Node) error {
 	err := p.spec.checkNode(node)
 	p.facts.RollsBack = p.spec.Op == OpRollback
 	p.facts.Node, p.facts.InUpgrade, p.spec = node, p.spec.Op == OpUpgrade, p.spec.forNode(node)
-	if p.spec.Op.restarts() {
+	if p.spec.Op.isRestart() {
 		p.facts.NoBMC, p.facts.NoBSS = p.site.Power == nil || node.BMC == "", p.site.BSS == nil
 	}
 	return err
@@ -87,11 +89,11 @@ func (p *planner) setNode(node lifecycle.Node) error {
 
 // usableProcedure refuses a site that lacks a transport for the procedure.
 func (p *planner) usableProcedure() (procedure, error) {
-	proc, err := p.procedure()
+	proc, err := p.selectProcedure()
 	if err != nil {
 		return proc, err
 	}
-	return proc, p.site.need(slices.Concat(proc.needs, p.facts.Optional)...)
+	return proc, p.site.requireTransports(slices.Concat(proc.needs, p.facts.Optional)...)
 }
 
 // checkProcedure refuses, without I/O, a node on which the site cannot run the spec.
@@ -105,7 +107,7 @@ func checkProcedure(site *Site, spec Spec, node lifecycle.Node) error {
 }
 
 // buildPlan reads the facts, runs the planning checks, and returns a plan with the given ID.
-func (p *planner) plan(ctx context.Context, host, id string) (*lifecycle.Plan, error) {
+func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Plan, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	if err := p.findNode(ctx, host); err != nil {
@@ -114,7 +116,7 @@ func (p *planner) plan(ctx context.Context, host, id string) (*lifecycle.Plan, e
 	if err := p.site.checkNotJournalMember(ctx, p.spec.Op, p.facts.Node); err != nil {
 		return nil, err
 	}
-	if p.spec.Op.restarts() {
+	if p.spec.Op.isRestart() {
 		if err := p.reader.readRestartState(ctx); err != nil {
 			return nil, err
 		}
@@ -123,8 +125,8 @@ func (p *planner) plan(ctx context.Context, host, id string) (*lifecycle.Plan, e
 	if err != nil {
 		return nil, err
 	}
-	p.facts.Planned, p.facts.Plan = p.site.now(), id
-	p.facts.Optional = slices.DeleteFunc(proc.optional, func(field string) bool { return p.site.need(field) != nil })
+	p.facts.Planned, p.facts.Plan = p.site.currentTime(), id
+	p.facts.Optional = slices.DeleteFunc(proc.optional, func(field string) bool { return p.site.requireTransports(field) != nil })
 	if err := step.All(proc.reads...)(ctx); err != nil {
 		return nil, err
 	}
@@ -140,10 +142,10 @@ func (p *planner) plan(ctx context.Context, host, id string) (*lifecycle.Plan, e
 	if err := cmp.Or(badArgs, badFacts); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the plan cannot be stored as JSON: %w", err)
 	}
-	return p.assemble(r, args, facts)
+	return p.assemblePlan(r, args, facts)
 }
 
-func (p *planner) assemble(r runbook, args, facts json.RawMessage) (*lifecycle.Plan, error) {
+func (p *planner) assemblePlan(r runbook, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 	plan := &lifecycle.Plan{
 		ID: p.facts.Plan, Kind: p.spec.Op.Kind(), Target: p.facts.Node.Name, Args: args, Facts: facts,
 		Steps: r.steps, Finally: r.finally,
@@ -157,10 +159,10 @@ func (p *planner) assemble(r runbook, args, facts json.RawMessage) (*lifecycle.P
 	return plan, nil
 }
 
-func (s *Site) replanner(o options) lifecycle.Planner {
+func (s *Site) newResumePlanner(o options) lifecycle.Planner {
 	o.hooks.shared = true // lifecycle.Resume compares the steps
 	return func(_ context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-		if err := cmp.Or(s.need(), o.onlyHooks()); err != nil {
+		if err := cmp.Or(s.requireTransports(), o.checkOnlyHooks()); err != nil {
 			return nil, err
 		}
 		if op := opOfKind(kind); op == "" || op == OpUpgrade || op == OpRollback {
@@ -178,7 +180,7 @@ func (s *Site) replanner(o options) lifecycle.Planner {
 		if err != nil {
 			return nil, err
 		}
-		return p.assemble(proc.runbook(), args, facts)
+		return p.assemblePlan(proc.runbook(), args, facts)
 	}
 }
 
@@ -198,7 +200,7 @@ func allStepIDs() []string {
 				}
 				p := newPlanner(&Site{}, Spec{Op: op}, hooks{})
 				p.facts = facts
-				if proc, err := p.procedure(); err == nil {
+				if proc, err := p.selectProcedure(); err == nil {
 					ids = append(ids, stepIDs(proc.runbook().steps)...)
 				}
 			}

@@ -17,8 +17,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// docsPackage is a documentation package in a file.
-func docsPackage(t *testing.T) string {
+// writeDocsPackage writes a documentation package to a file, and returns its path.
+func writeDocsPackage(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "docs-csm-latest.noarch.rpm")
 	require.NoError(t, os.WriteFile(file, fakes.RPM("docs-csm", "1.5.12", "1", "noarch"), 0o600))
@@ -33,14 +33,14 @@ func TestPostRebuild(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 2})
 				w.Confine(node)
 				require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine(node).XName()))
-				docs := ncn.DocsPackage(docsPackage(t))
+				docs := ncn.DocsPackage(writeDocsPackage(t))
 				host := w.Site().Host(node)
 				require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
 				nevra, _ := w.Machine(node).Package("docs-csm")
 				require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)
-				require.False(t, armed(t, w, node))
+				require.False(t, isArmed(t, w, node))
 				calls := len(w.Calls())
-				require.Equal(t, 1, count(w, fakes.Exec, "ncn.docs"))
+				require.Equal(t, 1, countCalls(w, fakes.Exec, "ncn.docs"))
 
 				require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
 				require.Len(t, w.Calls(), calls, "a second time nothing is changed")
@@ -52,7 +52,7 @@ func TestPostRebuild(t *testing.T) {
 		site := w.Site()
 		site.Exec = nil // without a package the node need not be reached
 		require.NoError(t, ncn.PostRebuild(t.Context(), site.Host("ncn-w001")))
-		require.Zero(t, count(w, fakes.Exec, ""))
+		require.Zero(t, countCalls(w, fakes.Exec, ""))
 	})
 }
 
@@ -78,7 +78,7 @@ func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 					return nil
 				}, nil)
 				var seen []string
-				err := ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(docsPackage(t)), waits(&seen))
+				err := ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(writeDocsPackage(t)), recordWaits(&seen))
 				require.Equal(t, c.tries, tries)
 				require.NotEmpty(t, seen)
 				require.Contains(t, seen[0], "try 1 of 13")
@@ -108,7 +108,7 @@ func TestPostRebuildFaults(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				arm(w)
-				require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(docsPackage(t))))
+				require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(writeDocsPackage(t))))
 				_, ok := w.Machine("ncn-w001").Package("docs-csm")
 				require.True(t, ok)
 			})
@@ -129,8 +129,8 @@ func TestPostRebuildRefuses(t *testing.T) {
 		path, says string
 	}{
 		"no file":          {filepath.Join(dir, "absent.rpm"), "no such file"},
-		"a directory":      {dir, "no file of at most 1 GiB"},
-		"a device":         {"/dev/null", "no file of at most 1 GiB"},
+		"a directory":      {dir, "not a regular file of at most 1 GiB"},
+		"a device":         {"/dev/null", "not a regular file of at most 1 GiB"},
 		"text":             {write("text", []byte("<html>404</html>")), "no rpm package"},
 		"half a package":   {write("half", rpm[:150]), "no rpm package"},
 		"an option's name": {write("option", fakes.RPM("--eval", "1", "1", "noarch")), "missing or none"},
@@ -153,7 +153,7 @@ func TestPostRebuildRefuses(t *testing.T) {
 func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		file := docsPackage(t)
+		file := writeDocsPackage(t)
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.DocsPackage(file))
 		require.NoError(t, err)
 		require.NoError(t, os.WriteFile(file, fakes.RPM("docs-csm", "1.5.13", "1", "noarch"), 0o600))
@@ -180,7 +180,7 @@ func TestRebuildInstallsDocs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		host := w.Site().Host("ncn-w001")
-		docs := ncn.DocsPackage(docsPackage(t))
+		docs := ncn.DocsPackage(writeDocsPackage(t))
 		require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
 		p, err := host.Plan(t.Context(), ncn.OpRebuild, ncn.Worker, docs)
 		require.NoError(t, err)
@@ -194,6 +194,6 @@ func TestRebuildInstallsDocs(t *testing.T) {
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
 		nevra, _ := w.Machine("ncn-w001").Package("docs-csm")
 		require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)
-		require.Equal(t, 2, count(w, fakes.Exec, "ncn.docs"))
+		require.Equal(t, 2, countCalls(w, fakes.Exec, "ncn.docs"))
 	})
 }

@@ -23,25 +23,25 @@ type nodeClass struct {
 }
 
 func (p *planner) newNodeClass() nodeClass {
-	return nodeClass{p.facts.machine(p.site), p.site}
+	return nodeClass{p.facts.newMachine(p.site), p.site}
 }
 
 func (c nodeClass) sameImageStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "image-check", Effect: lifecycle.Read, Summary: "check that all nodes of the class run the same image",
 		Help: "Upgrade the other nodes, then continue the job.",
-		Do:   c.sameImage,
+		Do:   c.checkSameImage,
 	}
 }
 
-func (c nodeClass) sameImage(ctx context.Context) error {
+func (c nodeClass) checkSameImage(ctx context.Context) error {
 	nodes, err := c.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return err
 	}
 	images := classImages{}
 	for _, n := range nodes {
-		if !sameClass(n.Role, c.machine.Node.Role) {
+		if !isSameImageClass(n.Role, c.machine.Node.Role) {
 			continue
 		}
 		image, err := boot.RunningImage(ctx, c.machine.Peer(n))
@@ -100,7 +100,7 @@ func (c nodeClass) scriptStep(id, summary, help string, paths ...string) lifecyc
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + scriptTimeout, Summary: summary, Help: help,
 		Do: func(ctx context.Context) error {
-			return c.changeLocked(ctx, "ncn.csm-script", machine.Counted(paths)...)
+			return c.runScriptLocked(ctx, "ncn.csm-script", machine.Counted(paths)...)
 		},
 	}
 }
@@ -110,13 +110,13 @@ func (c nodeClass) monitoringStep() lifecycle.Step {
 		ID: "monitoring", Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + step.SettleTimeout, Summary: "deploy node-exporter and alertmanager",
 		Help: "Run ceph orch ls.",
 		Do: func(ctx context.Context) error {
-			return c.changeLocked(ctx, "ncn.ceph-monitoring")
+			return c.runScriptLocked(ctx, "ncn.ceph-monitoring")
 		},
 	}
 }
 
 // runScriptLocked runs a script while holding the node's lock, so that no other run can take the node down. The target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the node.
-func (c nodeClass) changeLocked(ctx context.Context, name string, args ...string) error {
+func (c nodeClass) runScriptLocked(ctx context.Context, name string, args ...string) error {
 	node := c.machine.Node.Name
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	if e.Target == node || isNil(c.site.Journal) {

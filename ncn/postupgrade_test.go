@@ -27,15 +27,15 @@ func TestPostUpgrade(t *testing.T) {
 		}
 		require.Len(t, w.Machine("ncn-m001").Files("/var/log/csm"), 4)
 		require.Equal(t, []string{"node-exporter", "alertmanager"}, w.CephServices())
-		commands, _ := bss.GetUser(entry(t, w, s001), "runcmd")
+		commands, _ := bss.GetUser(getBSSEntry(t, w, s001), "runcmd")
 		require.Equal(t, []any{"/srv/cray/update_ca_certs.py", "/srv/cray/scripts/common/pre-load-images.sh", "true"}, commands)
 	})
 }
 
-// bootedFromDisk runs commands on nodes that booted from their disks, as after a power failure of the site: their command lines name no image.
-type bootedFromDisk struct{ lifecycle.Runner }
+// diskBootRunner runs commands on nodes that booted from their disks, as after a power failure of the site: their command lines name no image.
+type diskBootRunner struct{ lifecycle.Runner }
 
-func (r bootedFromDisk) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r diskBootRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	out, err := r.Runner.Run(ctx, node, cmd)
 	out.Stdout = regexp.MustCompile(`metal.server=\S+`).ReplaceAll(out.Stdout, nil)
 	return out, err
@@ -43,8 +43,8 @@ func (r bootedFromDisk) Run(ctx context.Context, node lifecycle.Node, cmd lifecy
 
 func TestPostUpgradeRefusesUnknownImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		site := threeMasters(t).Site()
-		site.Exec = bootedFromDisk{site.Exec}
+		site := newThreeMasterCluster(t).Site()
+		site.Exec = diskBootRunner{site.Exec}
 		err := ncn.PostUpgrade(t.Context(), site.Host("ncn-m002"))
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
 		require.ErrorContains(t, err, "booted from its disk")
@@ -53,7 +53,7 @@ func TestPostUpgradeRefusesUnknownImages(t *testing.T) {
 
 func TestPostUpgradeRefusesDifferentImages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeMasters(t)
+		w := newThreeMasterCluster(t)
 		require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110")))
 		err := ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)

@@ -77,19 +77,19 @@ func (f *Forecast) ExpectedDisks() map[string][]string {
 // Errors: Invalid, NotFound and Precondition (the spec could never run), Unavailable and others of
 // the inventory, Kubernetes, etcd and Ceph. The refusal of a single node is in its forecast.
 func (s *Site) Preflight(ctx context.Context, spec Spec) (*Forecast, error) {
-	f, err := s.preflight(ctx, spec)
-	return f, refused(err, "ncn.Preflight", "")
+	f, err := s.buildForecast(ctx, spec)
+	return f, wrapRefusal(err, "ncn.Preflight", "")
 }
 
-func (s *Site) preflight(ctx context.Context, spec Spec) (*Forecast, error) {
-	b, err := resolve(ctx, s, spec, hooks{})
+func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) {
+	b, err := resolveBatch(ctx, s, spec, hooks{})
 	if err != nil {
 		return nil, err
 	}
 	b.inJob = true
-	nodes := slices.DeleteFunc(b.members, func(m member) bool { return m.Post })
-	f := &Forecast{Op: spec.Op, Nodes: mapParallel(nodes, func(m member) NodeForecast { return b.forecast(ctx, m) })}
-	if !spec.Op.returnsNode() {
+	nodes := slices.DeleteFunc(b.members, func(m batchMember) bool { return m.Post })
+	f := &Forecast{Op: spec.Op, Nodes: mapParallel(nodes, func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) })}
+	if !spec.Op.returnsNodeToService() {
 		return f, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
@@ -98,8 +98,8 @@ func (s *Site) preflight(ctx context.Context, spec Spec) (*Forecast, error) {
 	for _, m := range nodes {
 		byRole[m.Role] = append(byRole[m.Role], m.Host)
 	}
-	err = kubeVersions(ctx, s.Kube, f.Nodes)
-	if masters := byRole[lifecycle.Master]; err == nil && masters != nil && s.need(viaEtcd, viaBSS) == nil {
+	err = fillKubeVersions(ctx, s.Kube, f.Nodes)
+	if masters := byRole[lifecycle.Master]; err == nil && masters != nil && s.requireTransports(viaEtcd, viaBSS) == nil {
 		f.Etcd, err = etcdTolerance(ctx, s, masters)
 	}
 	if hosts := byRole[lifecycle.Storage]; err == nil && hosts != nil {
@@ -108,11 +108,11 @@ func (s *Site) preflight(ctx context.Context, spec Spec) (*Forecast, error) {
 	return f, err
 }
 
-func (b batch) forecast(ctx context.Context, m member) NodeForecast {
+func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 	var p *lifecycle.Plan
 	var facts Facts
 	err := guard.Call("the planning", func() (err error) {
-		p, facts, err = b.plan(ctx, m)
+		p, facts, err = b.planMember(ctx, m)
 		if err == nil && facts.Backup != "" { // a run would find an unusable store only at its backup
 			_, err = b.site.Backups.List(ctx, facts.Backup+"/")
 		}
@@ -131,7 +131,7 @@ func (b batch) forecast(ctx context.Context, m member) NodeForecast {
 		f.Backup = facts.Source
 	}
 	if err != nil {
-		f.Err, f.Refused = refused(err, "ncn.Preflight", m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
+		f.Err, f.Refused = wrapRefusal(err, "ncn.Preflight", m.Host), strings.TrimPrefix(err.Error(), m.Host+": ")
 	}
 	return f
 }
@@ -152,8 +152,8 @@ func mapParallel[T, R any](items []T, f func(T) R) []R {
 	return results
 }
 
-// kubeVersions fills in the versions of Kubernetes.
-func kubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) error {
+// fillKubeVersions fills in the versions of Kubernetes.
+func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) error {
 	all, err := api.Nodes(ctx)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (s *Site) cephTolerance(ctx context.Context, hosts []string) (*Tolerance, e
 	now := 1
 	for _, a := range mapParallel(hosts, func(name string) (a answer) { // a node that is off delays each answer
 		a.err = guard.Call("the request", func() error {
-			status, err := s.ceph().HostStatus(ctx, name)
+			status, err := s.newCephClient().HostStatus(ctx, name)
 			a.okToStop = status.OKToStop
 			return err
 		})

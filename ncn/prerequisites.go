@@ -21,7 +21,7 @@ func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 	defer cancel()
 	o := newOptions(opts)
 	o.spec.Op, o.spec.Hosts, o.spec.Role = OpRebuild, []string{h.Name}, cmp.Or(o.spec.Role, AnyRole)
-	err := cmp.Or(h.checkSite(), h.site.need(viaExec, viaBSS, viaKube), o.spec.Check())
+	err := cmp.Or(h.checkSite(), h.site.requireTransports(viaExec, viaBSS, viaKube), o.spec.Check())
 	if len(o.run)+len(o.hooks.insert)+len(o.hooks.report) > 0 {
 		err = lifecycle.Invalid.Errorf("this call starts no run; leave out Before, After, Reporting and RunWith")
 	}
@@ -45,13 +45,13 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 	if silent != nil && !lifecycle.KindOf(silent).Temporary() {
 		return silent
 	}
-	p.facts.HalfBuilt, r.servesSilently = silent != nil || r.inspected.Wiped != "", silent != nil && r.isServing(ctx)
+	p.facts.HalfBuilt, r.isServingUnreachable = silent != nil || r.inspected.Wiped != "", silent != nil && r.isServing(ctx)
 	return step.All(r.readDocs, r.readBootParams, r.selectCommands, p.detectPlatform,
 		p.checkPrerequisites, p.checkConfigurationExists)(ctx)
 }
 
 // checkLaterRoles refuses the first node of an upgrade if the upgrade would halt at a later role. A half-rebuilt node is exempt.
-func (b batch) checkLaterRoles(ctx context.Context, first member, f Facts) error {
+func (b batch) checkLaterRoles(ctx context.Context, first batchMember, f Facts) error {
 	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] || f.Platform.IsOut {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (b batch) checkLaterRoles(ctx context.Context, first member, f Facts) error
 func (p *planner) newPlatform() platform.Node {
 	s, f := p.site, p.facts
 	n := platform.Node{
-		Machine: f.machine(s), Inventory: s.Inventory, Kube: s.Kube, BSS: s.BSS, CPS: s.CPS, Ceph: s.ceph(),
+		Machine: f.newMachine(s), Inventory: s.Inventory, Kube: s.Kube, BSS: s.BSS, CPS: s.CPS, Ceph: s.newCephClient(),
 		IsWaived: s.isWaived, Facts: f.Platform, SavedLabels: f.Kube.Labels,
 		Erases: p.spec.Op.Erases(), InUpgrade: f.InUpgrade, Width: p.width,
 		Running: f.RunningImage, Next: f.nextImage(p.spec.Image), HasDocsPackage: p.spec.Docs != "",
@@ -92,7 +92,7 @@ func (p *planner) newPlatform() platform.Node {
 
 func (p *planner) detectPlatform(ctx context.Context) (err error) {
 	f := &p.facts
-	f.Platform.IsOut = f.HalfBuilt && !p.reader.servesSilently
+	f.Platform.IsOut = f.HalfBuilt && !p.reader.isServingUnreachable
 	if f.Platform, err = p.newPlatform().Detect(ctx); err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func onRelease(t *testing.T, release fakes.Release, f func(t *testing.T, w *fakes.Cluster, s *ncn.Site)) {
+func runOnRelease(t *testing.T, release fakes.Release, f func(t *testing.T, w *fakes.Cluster, s *ncn.Site)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3, Release: release})
 		f(t, w, w.Site())
@@ -121,7 +121,7 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 		"configuration": {node: "ncn-m002", names: "management-25.3", option: ncn.Configuration("management-25.3")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onRelease(t, c.release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			runOnRelease(t, c.release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				h, role := s.Host(c.node), roleByName(c.node)
 				require.NoError(t, ncn.CheckPrerequisites(t.Context(), h))
 				addLaterImages(w)
@@ -148,7 +148,7 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 }
 
 func TestPreparedReleaseIsAccepted(t *testing.T) {
-	onRelease(t, fakes.CSM14, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM14, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		addLaterImages(w)
 		const dir = "/etc/cray/upgrade/csm/csm-1.6.0/"
 		putFile(t, w, "ncn-m002", dir+"prereqs.done", "")
@@ -164,7 +164,7 @@ func TestPreparedReleaseIsAccepted(t *testing.T) {
 func TestUpgradeOfEachRelease(t *testing.T) {
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16} {
 		t.Run(string(release), func(t *testing.T) {
-			onRelease(t, release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			runOnRelease(t, release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				w.AddConfiguration("management-25.3")
 				k8s, ceph := release.NextImages()
 				require.NoError(t, ncn.Upgrade(t.Context(), s, nineNodes, ncn.Configuration("management-25.3"),
@@ -185,7 +185,7 @@ func TestUpgradeOfEachRelease(t *testing.T) {
 }
 
 func TestUpgradeWithoutDocsDoesNotStopAtTheLastMaster(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		require.NoError(t, w.Machine("ncn-m001").Remove(fakes.DocsRPM))
 		require.ErrorContains(t, ncn.Upgrade(t.Context(), s, nineNodes), "docs-csm")
 		require.Empty(t, w.Calls(), "the storage nodes come first, and must not be begun either")
@@ -193,9 +193,9 @@ func TestUpgradeWithoutDocsDoesNotStopAtTheLastMaster(t *testing.T) {
 }
 
 func TestPromotionInstallsTheDocs(t *testing.T) {
-	for name, option := range map[string]ncn.Option{"named package": ncn.DocsPackage(docsPackage(t)), "package of ncn-m001": nil} {
+	for name, option := range map[string]ncn.Option{"named package": ncn.DocsPackage(writeDocsPackage(t)), "package of ncn-m001": nil} {
 		t.Run(name, func(t *testing.T) {
-			onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				if option != nil {
 					require.NoError(t, w.Machine("ncn-m001").Remove(fakes.DocsRPM))
 				}
@@ -210,7 +210,7 @@ func TestPromotionInstallsTheDocs(t *testing.T) {
 }
 
 func TestUpgradeRefusesAnUnusedImage(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		k8s, ceph := fakes.CSM16.NextImages()
 		for _, host := range []string{"ncn-s001", "ncn-w001"} {
 			err := ncn.Upgrade(t.Context(), s, []string{host}, ncn.Image(k8s.Path, k8s.Version), ncn.StorageImage(ceph.Path, ceph.Version))
@@ -239,7 +239,7 @@ func TestTwoISCSITargetsServeThroughoutARollout(t *testing.T) {
 }
 
 func TestWorkerIsNotErasedAfterAnotherServerHasFailed(t *testing.T) {
-	onRelease(t, fakes.CSM14, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM14, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
 		s.Timeouts.Capacity = 3 * time.Minute
 		p, err := s.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
@@ -252,7 +252,7 @@ func TestWorkerIsNotErasedAfterAnotherServerHasFailed(t *testing.T) {
 }
 
 func TestFailedPrechecksKeepAWorkerInService(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		putFile(t, w, "ncn-w002", "/opt/cray/shasta/cos/bin/prechecks_for_worker_reboots", "exit 1\n")
 		boot := w.Machine("ncn-w002").BootID()
 		require.ErrorAs(t, ncn.Reboot(t.Context(), s.Host("ncn-w002")), new(*lifecycle.ExitError))
@@ -271,7 +271,7 @@ func TestWorkerIsNotErasedWithoutTheServicesOfItsBoot(t *testing.T) {
 		"cray-cfs-api-db": {Namespace: "services", Labels: map[string]string{"app.kubernetes.io/name": "cray-cfs-api-db"}},
 	} {
 		t.Run(service, func(t *testing.T) {
-			onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				pod := w.Kubernetes().AddPod(kube.Pod{
 					Meta: kube.Meta{Namespace: workload.Namespace, Name: service, Labels: workload.Labels}, Node: "ncn-w001",
 				})
@@ -286,7 +286,7 @@ func TestWorkerIsNotErasedWithoutTheServicesOfItsBoot(t *testing.T) {
 }
 
 func TestStorageNodeGetsRoomAndCephsImages(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		m, cleaned := w.Machine("ncn-s002"), false
 		w.OnCall(func(c fakes.Call) error {
 			switch c.Name {
@@ -303,7 +303,7 @@ func TestStorageNodeGetsRoomAndCephsImages(t *testing.T) {
 }
 
 func TestCrashReportDoesNotFailTheRebuild(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.OnCall(func(c fakes.Call) error {
 			if c.Name == "ncn.ceph-return" {
 				w.ReportCephCrash()
@@ -317,7 +317,7 @@ func TestCrashReportDoesNotFailTheRebuild(t *testing.T) {
 }
 
 func TestPostUpgradeKeepsCilium(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), bss.Global, func(e *bss.Entry) error {
 			return bss.SetMeta(e, "k8s-primary-cni", "cilium")
 		}))

@@ -26,11 +26,11 @@ type runbook struct {
 }
 
 func (r *runbook) checkAtPlanning(checks ...step.Check) { r.checks = append(r.checks, checks...) }
-func (r *runbook) do(steps ...lifecycle.Step)           { r.steps = append(r.steps, steps...) }
-func (r *runbook) atEnd(steps ...lifecycle.Step)        { r.finally = append(r.finally, steps...) }
+func (r *runbook) addSteps(steps ...lifecycle.Step)     { r.steps = append(r.steps, steps...) }
+func (r *runbook) addFinally(steps ...lifecycle.Step)   { r.finally = append(r.finally, steps...) }
 
 // lazyRunbook delays building the components of a node until the runbook is needed, which is after the facts were read.
-func runbookOf[T any](parts func() T, write func(T) runbook) func() runbook {
+func lazyRunbook[T any](parts func() T, write func(T) runbook) func() runbook {
 	return func() runbook { return write(parts()) }
 }
 
@@ -38,13 +38,13 @@ func allRoles() []lifecycle.Role {
 	return []lifecycle.Role{lifecycle.Master, lifecycle.Storage, lifecycle.Worker}
 }
 
-// procedure returns the procedure of the spec's operation for the node.
-func (p *planner) procedure() (procedure, error) {
+// selectProcedure returns the procedure of the spec's operation for the node.
+func (p *planner) selectProcedure() (procedure, error) {
 	if p.facts.UpToDate {
-		return p.extend(p.upToDateProcedure()), nil
+		return p.addSiteSteps(p.upToDateProcedure()), nil
 	}
 	if proc := p.procedureFor(p.facts.Node.Role); proc.runbook != nil {
-		return p.extend(proc), nil
+		return p.addSiteSteps(proc), nil
 	}
 	var roles []string
 	for _, role := range allRoles() {
@@ -67,7 +67,7 @@ func (p *planner) procedureFor(role lifecycle.Role) procedure {
 	if proc := byRole[role](); proc.runbook != nil {
 		return proc
 	}
-	if p.spec.Op.restarts() {
+	if p.spec.Op.isRestart() {
 		return p.restartProcedure()
 	}
 	return p.commonProcedure(role)
@@ -80,56 +80,56 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
 			reads:   []step.Check{r.readIdentity, r.readFiles, r.readClusterState, r.planBackup},
-			runbook: runbookOf(p.newNode, node.backUp),
+			runbook: lazyRunbook(p.newNode, node.planBackup),
 		}
 	case op == OpRestore:
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
 			reads:   []step.Check{r.readIdentity, r.readFiles, r.planRestore},
-			runbook: runbookOf(p.newNode, node.restore),
+			runbook: lazyRunbook(p.newNode, node.planRestore),
 		}
 	case op == OpSetBootParameters:
-		return procedure{needs: []string{viaBSS}, runbook: runbookOf(p.newNode, node.setBootParameters)}
+		return procedure{needs: []string{viaBSS}, runbook: lazyRunbook(p.newNode, node.planSetBootParameters)}
 	case op == OpDisarm:
 		return procedure{
 			needs:   []string{viaBSS},
 			reads:   []step.Check{r.findInterruptedRun},
-			runbook: runbookOf(p.newNode, node.disarm),
+			runbook: lazyRunbook(p.newNode, node.planDisarm),
 		}
 	case op == OpValidate: // its transports depend on the suites
 		return procedure{
 			optional: []string{viaChecks},
 			reads:    []step.Check{r.checkPoweredOn},
-			runbook:  runbookOf(p.newNode, node.validate),
+			runbook:  lazyRunbook(p.newNode, node.planValidate),
 		}
 	case op == OpPostRebuild && inKube:
 		return procedure{
 			needs:   []string{viaBSS},
 			reads:   []step.Check{r.readDocs},
-			runbook: runbookOf(p.newNode, node.postRebuild),
+			runbook: lazyRunbook(p.newNode, node.planPostRebuild),
 		}
 	case op == OpUncordon && inKube:
-		return procedure{needs: []string{viaKube}, runbook: runbookOf(p.newNode, node.uncordon)}
+		return procedure{needs: []string{viaKube}, runbook: lazyRunbook(p.newNode, node.planUncordon)}
 	}
 	return procedure{}
 }
 
 // readsToRebuild returns the reads of a rebuild, with those of the node's role in the middle.
-func (r *reader) readsToRebuild(ofRole ...step.Check) []step.Check {
+func (r *factReader) readsToRebuild(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{
-		r.checkNotSelf, r.readDocs, r.readNodeToRebuild, r.selectRollbackImage, r.readBootParams, r.checkFinishes,
+		r.checkNotSelf, r.readDocs, r.readNodeToRebuild, r.selectRollbackImage, r.readBootParams, r.detectFinishOnly,
 		r.unlessFinishing(r.selectDisks),
 	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
 }
 
 // readsToWipe is readsToRebuild for a wipe.
-func (r *reader) readsToWipe(ofRole ...step.Check) []step.Check {
+func (r *factReader) readsToWipe(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{r.checkNotSelf, r.readIdentity, r.selectDisks, r.readFiles, r.readBootParams},
 		ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
 }
 
-// rebuildOf selects the runbook of a rebuild by the state of the node.
-func rebuildOf[T any](p *planner, parts func() T, answers, unreachable, finish func(T) runbook) func() runbook {
+// selectRebuildRunbook selects the runbook of a rebuild by the state of the node.
+func selectRebuildRunbook[T any](p *planner, parts func() T, answers, unreachable, finish func(T) runbook) func() runbook {
 	return func() runbook {
 		switch {
 		case p.facts.Unreachable:
@@ -162,7 +162,7 @@ func (r runbook) withoutDryRunAfter(id string) runbook {
 
 // identifyByBMCStep is the first step for a node that does not answer.
 func (n node) identifyByBMCStep() lifecycle.Step {
-	return n.bmc.IdentifyStep(n.returns.Inventory, n.state.Record.UUID)
+	return n.bmc.IdentifyStep(n.returnGate.Inventory, n.state.Record.UUID)
 }
 
 // armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
@@ -172,32 +172,32 @@ func (n node) armWhileOffStep(before ...step.Check) lifecycle.Step {
 	return arm
 }
 
-func (n node) backUp() (r runbook) {
-	r.do(n.machine.IdentifyStep())
-	r.do(n.files.BackupStep())
+func (n node) planBackup() (r runbook) {
+	r.addSteps(n.machine.IdentifyStep())
+	r.addSteps(n.files.BackupStep())
 	return r
 }
 
-func (n node) restore() (r runbook) {
-	r.do(n.machine.IdentifyStep())
-	r.do(n.files.RestoreSteps()...)
+func (n node) planRestore() (r runbook) {
+	r.addSteps(n.machine.IdentifyStep())
+	r.addSteps(n.files.RestoreSteps()...)
 	if n.machine.Node.Role == lifecycle.Master {
-		r.do(controlplane.LoadKeysStep(n.machine))
+		r.addSteps(controlplane.LoadKeysStep(n.machine))
 	}
 	return r
 }
 
-func (n node) setBootParameters() (r runbook) {
-	r.do(n.params.SetStep())
+func (n node) planSetBootParameters() (r runbook) {
+	r.addSteps(n.params.SetStep())
 	return r
 }
 
-func (n node) disarm() (r runbook) {
-	r.do(n.params.DisarmStep("disarm"))
+func (n node) planDisarm() (r runbook) {
+	r.addSteps(n.params.DisarmStep("disarm"))
 	return r
 }
 
-func (n node) validate() (r runbook) {
+func (n node) planValidate() (r runbook) {
 	n.addValidation(&r)
 	return r
 }
@@ -206,25 +206,25 @@ func (n node) validate() (r runbook) {
 func (n node) addValidation(r *runbook) {
 	if n.tests != nil {
 		r.checkAtPlanning(n.tests.CheckTransports)
-		r.do(n.tests.Step())
+		r.addSteps(n.tests.Step())
 	}
 }
 
-func (n node) postRebuild() (r runbook) {
-	r.do(n.docs.Steps()...)
-	r.do(n.params.DisarmStep("disarm"))
-	r.do(n.params.KeepOverlayStep("overlay-keep"))
+func (n node) planPostRebuild() (r runbook) {
+	r.addSteps(n.docs.Steps()...)
+	r.addSteps(n.params.DisarmStep("disarm"))
+	r.addSteps(n.params.KeepOverlayStep("overlay-keep"))
 	return r
 }
 
-func (n node) drainOnly() (r runbook) {
+func (n node) planDrain() (r runbook) {
 	r.checkAtPlanning(n.drain.Outage.CouldEvict, n.drain.Outage.CouldSpare)
-	r.do(n.drain.Step())
+	r.addSteps(n.drain.Step())
 	return r
 }
 
-func (n node) uncordon() (r runbook) {
-	r.do(n.kube.UncordonStep())
+func (n node) planUncordon() (r runbook) {
+	r.addSteps(n.kube.UncordonStep())
 	return r
 }
 

@@ -21,7 +21,7 @@ import (
 )
 
 // factReader reads the facts of a plan, or refuses the plan. It changes nothing on the cluster.
-type reader struct {
+type factReader struct {
 	site  *Site
 	spec  *Spec
 	facts *Facts
@@ -31,34 +31,34 @@ type reader struct {
 	files     files.State      // set by readFiles
 
 	hasReadKube, isKubeLost, hasReadCPS bool
-	servesSilently                      bool // the node does not answer, and may be in service
+	isServingUnreachable                bool // the node does not answer, and may be in service
 }
 
-func (r *reader) machine() machine.Machine { return r.facts.machine(r.site) }
+func (r *factReader) newMachine() machine.Machine { return r.facts.newMachine(r.site) }
 
 // checkPoweredOn refuses a node that its BMC reports as off. The check passes if the BMC does not answer.
-func (r *reader) checkPoweredOn(ctx context.Context) error {
+func (r *factReader) checkPoweredOn(ctx context.Context) error {
 	if r.site.Power == nil {
 		return nil
 	}
-	if off, _ := (boot.BMC{Power: r.site.Power, Machine: r.machine()}).Reports(ctx, power.Off); off {
+	if off, _ := (boot.BMC{Power: r.site.Power, Machine: r.newMachine()}).Reports(ctx, power.Off); off {
 		return lifecycle.Precondition.Errorf("%s is off: turn it on, and validate it then", r.facts.Node.Name)
 	}
 	return nil
 }
 
-func (r *reader) readDocs(context.Context) (err error) {
+func (r *factReader) readDocs(context.Context) (err error) {
 	if r.spec.Docs == "" {
 		return nil
 	}
-	if err = r.site.need(viaExec); err == nil {
+	if err = r.site.requireTransports(viaExec); err == nil {
 		r.facts.Docs, err = docs.Read(r.spec.Docs)
 	}
 	return err
 }
 
-func (r *reader) readIdentity(ctx context.Context) error {
-	id, err := r.machine().Identify(ctx)
+func (r *factReader) readIdentity(ctx context.Context) error {
+	id, err := r.newMachine().Identify(ctx)
 	if err != nil {
 		return err
 	}
@@ -69,9 +69,9 @@ func (r *reader) readIdentity(ctx context.Context) error {
 }
 
 // readRestartState reads the state and identity of a node before a restart. The node need not answer if it has a BMC.
-func (r *reader) readRestartState(ctx context.Context) error {
+func (r *factReader) readRestartState(ctx context.Context) error {
 	f, op := r.facts, r.spec.Op
-	if err := r.site.need(viaExec); err != nil {
+	if err := r.site.requireTransports(viaExec); err != nil {
 		return err
 	}
 	if op == OpReboot && !f.NoBMC && !f.NoBSS {
@@ -92,14 +92,14 @@ func (r *reader) readRestartState(ctx context.Context) error {
 	case errors.Is(err, lifecycle.Unavailable) && op == OpMaintain:
 		return nil // an action may repair the node from outside
 	case errors.Is(err, lifecycle.Unavailable) && !f.NoBMC:
-		f.Off, err = (boot.BMC{Power: r.site.Power, Machine: r.machine()}).Reports(ctx, power.Off)
+		f.Off, err = (boot.BMC{Power: r.site.Power, Machine: r.newMachine()}).Reports(ctx, power.Off)
 		return err
 	default:
 		return err
 	}
 }
 
-func (r *reader) selectDisks(ctx context.Context) error {
+func (r *factReader) selectDisks(ctx context.Context) error {
 	if r.facts.Node.XName == "" {
 		return lifecycle.Precondition.Errorf(
 			"only a node with an xname and a DMI UUID can be erased; add its xname to the inventory")
@@ -107,7 +107,7 @@ func (r *reader) selectDisks(ctx context.Context) error {
 	if r.facts.Unreachable {
 		return nil
 	}
-	devices, _, err := disk.List(ctx, r.machine())
+	devices, _, err := disk.List(ctx, r.newMachine())
 	if err != nil {
 		return err
 	}
@@ -118,26 +118,26 @@ func (r *reader) selectDisks(ctx context.Context) error {
 	return err
 }
 
-func (r *reader) readOSDs(ctx context.Context) (err error) {
+func (r *factReader) readOSDs(ctx context.Context) (err error) {
 	if r.spec.DestroyOSDs {
-		host := ceph.Host{Client: r.site.ceph(), Machine: r.machine()}
+		host := ceph.Host{Client: r.site.newCephClient(), Machine: r.newMachine()}
 		r.facts.OSDs, err = host.ReadOSDs(ctx, r.facts.Kept)
 	}
 	return err
 }
 
-func (r *reader) readMember(ctx context.Context) (err error) {
-	r.facts.Etcd, err = r.etcd().ReadMember(ctx)
+func (r *factReader) readMember(ctx context.Context) (err error) {
+	r.facts.Etcd, err = r.newEtcd().ReadMember(ctx)
 	return err
 }
 
-func (r *reader) etcd() controlplane.Etcd {
-	return controlplane.Etcd{Cluster: r.site.Etcd, BSS: r.site.BSS, Inventory: r.site.Inventory, Machine: r.machine()}
+func (r *factReader) newEtcd() controlplane.Etcd {
+	return controlplane.Etcd{Cluster: r.site.Etcd, BSS: r.site.BSS, Inventory: r.site.Inventory, Machine: r.newMachine()}
 }
 
 // readKubeNode reads the node's state in Kubernetes. The node may be missing, if an earlier rebuild
 // stopped after removing it. A cordon that the plan takes over from an ended run is not stored.
-func (r *reader) readKubeNode(ctx context.Context) (err error) {
+func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	f := r.facts
 	if f.Kube, err = kube.Remember(ctx, r.site.Kube, f.Node.Name, kube.WithOwner(f.Plan)); err != nil {
 		if errors.Is(err, lifecycle.NotFound) {
@@ -152,10 +152,10 @@ func (r *reader) readKubeNode(ctx context.Context) (err error) {
 	}
 	// A reboot keeps the cordon that a drain or an unfinished rebuild has left.
 	by := kube.CordonedBy(n)
-	ended := r.site.endedKind(ctx, by)
+	ended := r.site.kindOfEndedRun(ctx, by)
 	isLeft := ended != "" || by != "" && slices.Contains(r.files.Last.Runs, by) // this journal may lack the run
 	// A new installation does not inherit the cordon of a run, not even from the record of a backup.
-	isVoid := kube.CordonedInRun(n) && (f.installs(r.spec.Op) || r.spec.Op == OpBackup)
+	isVoid := kube.CordonedInRun(n) && (f.installsSystem(r.spec.Op) || r.spec.Op == OpBackup)
 	if isVoid || isLeft && (!r.spec.Op.restartsInPlace() || opOfKind(ended).restartsInPlace()) {
 		f.Kube.Cordoned, f.Kube.CordonedBy, f.LeftBy = false, "", by
 	}
@@ -164,25 +164,25 @@ func (r *reader) readKubeNode(ctx context.Context) (err error) {
 }
 
 // readServices reads which images and projections the other workers must take over.
-func (r *reader) readServices(ctx context.Context) (err error) {
+func (r *factReader) readServices(ctx context.Context) (err error) {
 	if r.facts.Images, err = services.NexusImages(ctx, r.site.Kube); err != nil {
 		return err
 	}
 	return r.readProjections(ctx)
 }
 
-func (r *reader) readProjections(ctx context.Context) (err error) {
+func (r *factReader) readProjections(ctx context.Context) (err error) {
 	f := r.facts
 	if r.site.CPS == nil || f.Node.Role != lifecycle.Worker {
 		return nil
 	}
-	f.Projections, err = services.RememberProjections(ctx, r.site.CPS, f.Node.Name)
+	f.Projections, err = services.ReadProjections(ctx, r.site.CPS, f.Node.Name)
 	isLost := r.isKubeLost || r.files.IsUnfinished() || r.inspected.Wiped != ""
 	f.Projections.Had, r.hasReadCPS = f.Projections.Had || isLost && r.files.Last.Projects, err == nil
 	return err
 }
 
-func (r *reader) readBootParams(ctx context.Context) error {
+func (r *factReader) readBootParams(ctx context.Context) error {
 	f := r.facts
 	entry, err := r.site.BSS.Get(ctx, f.Node.XName)
 	if err != nil {
@@ -199,7 +199,7 @@ func (r *reader) readBootParams(ctx context.Context) error {
 }
 
 // checkMayBootArmed refuses to reboot an armed node without a recorded wipe or AllowErase (I7).
-func (r *reader) checkMayBootArmed(ctx context.Context) error {
+func (r *factReader) checkMayBootArmed(ctx context.Context) error {
 	if r.facts.Node.Role == lifecycle.Storage {
 		if err := (ceph.FirstBoot{BSS: r.site.BSS, Node: r.facts.Node}).CheckNotArmed(ctx); err != nil {
 			return err
@@ -214,14 +214,14 @@ func (r *reader) checkMayBootArmed(ctx context.Context) error {
 }
 
 // checkImageFitsWipe refuses an image that a wiped storage node could not install.
-func (r *reader) checkImageFitsWipe(ctx context.Context) error {
+func (r *factReader) checkImageFitsWipe(ctx context.Context) error {
 	f := r.facts
 	if f.Node.Role != lifecycle.Storage || r.site.Exec == nil {
 		return nil
 	}
 	id, silent := r.inspected, error(nil)
 	if r.spec.Op == OpSetBootParameters {
-		id, silent = r.machine().Inspect(ctx)
+		id, silent = r.newMachine().Inspect(ctx)
 	}
 	if r.spec.Op == OpReboot {
 		f.AwaitsInstall = f.Wiped || f.Off && r.spec.AllowErase
@@ -232,7 +232,7 @@ func (r *reader) checkImageFitsWipe(ctx context.Context) error {
 	if r.spec.Op == OpReboot && id.Ceph != "" {
 		return lifecycle.Precondition.Errorf("Ceph runs on a system that was wiped, and may not survive a boot; rebuild the node")
 	}
-	devices, _, err := disk.List(ctx, r.machine())
+	devices, _, err := disk.List(ctx, r.newMachine())
 	next := f.nextImage(r.spec.Image)
 	switch old := strings.HasPrefix(next, boot.OldImages); {
 	case err != nil:

@@ -106,7 +106,7 @@ func TestRebootThroughAnotherBMCIsNoticedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 2}) // whose checks are not asked: a machine is turned off that has no run
 		site := w.Site()
-		site.Power = crossed{site.Power, power.BMC{Host: w.Machine("ncn-w002").BMC()}}
+		site.Power = swappedBMCs{site.Power, power.BMC{Host: w.Machine("ncn-w002").BMC()}}
 		w.Fail(fakes.Exec.Command("ncn.inspect"), lifecycle.Unavailable)
 		err := ncn.Reboot(t.Context(), site.Host("ncn-w001"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -119,11 +119,11 @@ func TestRebootAfterAWipeDisarms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		host := w.Site().Host("ncn-w001")
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
-		require.True(t, armed(t, w, "ncn-w001"))
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
+		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.NoError(t, ncn.Reboot(t.Context(), host))
 		require.Equal(t, 2, w.Machine("ncn-w001").Generation())
-		require.False(t, armed(t, w, "ncn-w001"))
+		require.False(t, isArmed(t, w, "ncn-w001"))
 	})
 }
 
@@ -148,7 +148,7 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				host := w.Site().Host("ncn-w001")
-				require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
+				require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
 				p, err := host.Plan(t.Context(), ncn.OpReboot)
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
@@ -157,7 +157,7 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 					}
 				}))
 				require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err))
-				require.Equal(t, !on, armed(t, w, "ncn-w001"))
+				require.Equal(t, !on, isArmed(t, w, "ncn-w001"))
 			})
 		})
 	}

@@ -83,11 +83,11 @@ func (e *BackupChoiceError) Unwrap() error { return lifecycle.Precondition }
 //
 // Errors: NotFound, Invalid, and those of the store.
 func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
-	if err := s.need(viaBackups); err != nil {
+	if err := s.requireTransports(viaBackups); err != nil {
 		return "", lifecycle.Wrap(err, "ncn.FindBackup", host)
 	}
 	node := lifecycle.Node{Name: host}
-	state, err := files.Backup{Machine: s.machine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.
+	state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.
 		ReadState(ctx, machine.Identity{})
 	if err == nil && (state.Doubt != "" || state.Source == NoFiles) {
 		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one", cmp.Or(state.Doubt, "the node was rebuilt without files"))
@@ -98,10 +98,10 @@ func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 	return state.Source, nil
 }
 
-func (r *reader) backups() files.Backup {
+func (r *factReader) newBackup() files.Backup {
 	node := r.facts.Node
 	return files.Backup{
-		Machine: r.machine(), Store: r.site.Backups, Options: r.site.BackupOptionsOf(node),
+		Machine: r.newMachine(), Store: r.site.Backups, Options: r.site.BackupOptionsOf(node),
 		Record: files.Record{Paths: r.spec.extraPaths(r.site, node)},
 	}
 }
@@ -112,19 +112,19 @@ func (s Spec) extraPaths(site *Site, node lifecycle.Node) []string {
 }
 
 // readFiles finds out where the node's files are. At a site without a store, they are on the node.
-func (r *reader) readFiles(ctx context.Context) (err error) {
+func (r *factReader) readFiles(ctx context.Context) (err error) {
 	if err := checkPaths(r.spec.extraPaths(r.site, r.facts.Node)); err != nil {
 		return err
 	}
 	if r.files.OnNode = true; r.site.Backups != nil {
-		r.files, err = r.backups().ReadState(ctx, r.inspected)
+		r.files, err = r.newBackup().ReadState(ctx, r.inspected)
 	}
 	return err
 }
 
 // readNodeToRebuild is readIdentity and readFiles for a node that need not answer.
-func (r *reader) readNodeToRebuild(ctx context.Context) error {
-	silent := r.machine().CheckAnswers(ctx)
+func (r *factReader) readNodeToRebuild(ctx context.Context) error {
+	silent := r.newMachine().CheckAnswers(ctx)
 	if silent == nil {
 		if err := r.readIdentity(ctx); err != nil {
 			return err
@@ -135,10 +135,10 @@ func (r *reader) readNodeToRebuild(ctx context.Context) error {
 		return err
 	}
 	hasSSH := errors.Is(silent, lifecycle.Denied) || errors.Is(silent, lifecycle.Unauthenticated)
-	r.servesSilently = r.isServing(ctx)
-	r.facts.Alive = hasSSH || r.servesSilently
+	r.isServingUnreachable = r.isServing(ctx)
+	r.facts.Alive = hasSSH || r.isServingUnreachable
 	hasConsent := r.spec.Unreachable
-	if !hasConsent && !r.servesSilently {
+	if !hasConsent && !r.isServingUnreachable {
 		if hasConsent, err = r.isLeftDownByLastAttempt(ctx, hasSSH); err != nil {
 			return err
 		}
@@ -152,9 +152,9 @@ func (r *reader) readNodeToRebuild(ctx context.Context) error {
 
 // isServing reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
 // new Node that no rebuild has completed does not count.
-func (r *reader) isServing(ctx context.Context) bool {
+func (r *factReader) isServing(ctx context.Context) bool {
 	if r.facts.Node.Role == lifecycle.Storage {
-		status, err := r.site.ceph().HostStatus(ctx, r.facts.Node.Name)
+		status, err := r.site.newCephClient().HostStatus(ctx, r.facts.Node.Name)
 		return err != nil || status.Up && status.OSDs > 0
 	}
 	n, err := r.site.Kube.Node(ctx, r.facts.Node.Name)
@@ -164,11 +164,11 @@ func (r *reader) isServing(ctx context.Context) bool {
 }
 
 // isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new installation, and the node was neither restored nor backed up since. The job's permission to erase the node then still applies. An SSH server that refuses the login must belong to the new installation.
-func (r *reader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (bool, error) {
+func (r *factReader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (bool, error) {
 	if r.facts.Follows == "" {
 		return false, nil
 	}
-	last, unread := r.site.factsOf(ctx, r.facts.Follows)
+	last, unread := r.site.loadRunFacts(ctx, r.facts.Follows)
 	status, err := lifecycle.StatusOf(ctx, r.site.Journal, r.facts.Follows)
 	if err := errors.Join(unread, err); errors.As(err, new(*lifecycle.JournalOutageError)) {
 		return false, err
@@ -187,7 +187,7 @@ func (r *reader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (bool
 }
 
 // selectRollbackImage selects the image that the node ran before its image was last changed.
-func (r *reader) selectRollbackImage(context.Context) error {
+func (r *factReader) selectRollbackImage(context.Context) error {
 	if !r.facts.RollsBack {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (r *reader) selectRollbackImage(context.Context) error {
 }
 
 // detectFinishOnly sets Facts.Finishes if the job's earlier attempt has installed the node, so that this plan only needs to finish the rebuild.
-func (r *reader) checkFinishes(ctx context.Context) error {
+func (r *factReader) detectFinishOnly(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
 	if f.Follows == "" || !isInstalled || f.RunningImage != f.nextImage(r.spec.Image) ||
@@ -212,7 +212,7 @@ func (r *reader) checkFinishes(ctx context.Context) error {
 		return nil
 	}
 	if f.Node.Role == lifecycle.Master {
-		if isMember, err := r.etcd().IsHealthy(ctx); !isMember {
+		if isMember, err := r.newEtcd().IsHealthy(ctx); !isMember {
 			return err
 		}
 	}
@@ -221,7 +221,7 @@ func (r *reader) checkFinishes(ctx context.Context) error {
 }
 
 // unlessFinishing skips a read if the plan only finishes a rebuild, and so erases nothing.
-func (r *reader) unlessFinishing(read func(context.Context) error) func(context.Context) error {
+func (r *factReader) unlessFinishing(read func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if r.facts.Finishes {
 			return nil
@@ -231,18 +231,18 @@ func (r *reader) unlessFinishing(read func(context.Context) error) func(context.
 }
 
 // planBackup plans a backup that is not followed by a wipe. Such a backup is never refused because the source of the node's files is ambiguous.
-func (r *reader) planBackup(ctx context.Context) (err error) {
+func (r *factReader) planBackup(ctx context.Context) (err error) {
 	if !r.files.OnNode {
-		r.files, err = r.backups().CheckSource(ctx, r.files)
+		r.files, err = r.newBackup().CheckSource(ctx, r.files)
 	}
-	r.nameBackup()
+	r.setBackupPrefix()
 	switch {
 	case r.files.OnNode:
-		r.writeRecord(r.facts.Backup)
+		r.updateRecord(r.facts.Backup)
 	case r.files.Doubt != "":
-		r.writeRecord("")
+		r.updateRecord("")
 	default:
-		r.writeRecord(r.files.Source)
+		r.updateRecord(r.files.Source)
 	}
 	if len(r.spec.Paths) > 0 && r.files.OnNode { // explicit paths replace the earlier ones, so that a path can be dropped
 		r.facts.Record.Paths = r.spec.extraPaths(r.site, r.facts.Node)
@@ -251,21 +251,21 @@ func (r *reader) planBackup(ctx context.Context) (err error) {
 }
 
 // planBackupBeforeErasing plans the backup before a wipe, and selects the files for the new system.
-func (r *reader) planBackupBeforeErasing(ctx context.Context) error {
+func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
 	return r.planBackupFor(ctx, r.spec.Backup)
 }
 
-func (r *reader) planBackupFor(ctx context.Context, choice string) error {
+func (r *factReader) planBackupFor(ctx context.Context, choice string) error {
 	f := r.facts
-	if r.nameBackup(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
+	if r.setBackupPrefix(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
 		f.Source = CurrentFiles
-	} else if err := r.newSelector().selectSource(ctx, choice, !f.Finishes); err != nil {
+	} else if err := r.newSourceSelector().selectSource(ctx, choice, !f.Finishes); err != nil {
 		return err
 	}
 	if f.Source == CurrentFiles && !f.Finishes {
 		f.Source = f.Backup
 	}
-	r.writeRecord(f.Source)
+	r.updateRecord(f.Source)
 	if f.Finishes {
 		return nil
 	}
@@ -280,16 +280,16 @@ func (r *reader) planBackupFor(ctx context.Context, choice string) error {
 }
 
 // planBackupBeforeBoot plans a backup if a reboot erases a node that answers, because the node's files may have changed since its wipe. The wipe of a storage node has removed its files, so only new files count there.
-func (r *reader) planBackupBeforeBoot(ctx context.Context) error {
+func (r *factReader) planBackupBeforeBoot(ctx context.Context) error {
 	f := r.facts
-	if !f.installs(OpReboot) || r.site.Backups == nil {
+	if !f.installsSystem(OpReboot) || r.site.Backups == nil {
 		return nil
 	}
 	if err := r.readFiles(ctx); err != nil || f.Boot == "" {
 		return err
 	}
 	if f.Node.Role == lifecycle.Storage {
-		if state, err := r.backups().CheckSource(ctx, r.files); err != nil || state.Doubt == "" {
+		if state, err := r.newBackup().CheckSource(ctx, r.files); err != nil || state.Doubt == "" {
 			return err
 		}
 	}
@@ -308,7 +308,7 @@ func (r *reader) planBackupBeforeBoot(ctx context.Context) error {
 }
 
 // planRestore selects the backup to restore.
-func (r *reader) planRestore(ctx context.Context) error {
+func (r *factReader) planRestore(ctx context.Context) error {
 	if len(r.files.Backups) == 0 && r.spec.Backup == "" {
 		return lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", r.facts.Node.Name)
 	}
@@ -324,17 +324,17 @@ func (r *reader) planRestore(ctx context.Context) error {
 	if r.spec.Backup == "" && r.files.Source == NoFiles {
 		r.files.Doubt = "the node was rebuilt without a backup"
 	}
-	return r.newSelector().selectSource(ctx, r.spec.Backup, false)
+	return r.newSourceSelector().selectSource(ctx, r.spec.Backup, false)
 }
 
-func (r *reader) nameBackup() {
+func (r *factReader) setBackupPrefix() {
 	f := r.facts
 	f.Backup = backup.Prefix(f.Node.Name, files.NextTime(r.files.Backups, f.Planned), f.Plan)
 	f.Newest, f.LacksFiles = r.files.Newest(), !r.files.OnNode
 }
 
 // updateRecord sets Facts.Record to the last record, updated with the facts that planning has read.
-func (r *reader) writeRecord(source string) {
+func (r *factReader) updateRecord(source string) {
 	f, id, record := r.facts, r.inspected, r.files.Last
 	record.Source = source
 	paths := slices.Concat(record.Paths, r.spec.extraPaths(r.site, f.Node))
@@ -377,7 +377,7 @@ func parseImage(root string) *bss.Image {
 
 // addLostKubeState adds the labels and taints of the last record, if a rebuild has removed the Node
 // and has not restored them.
-func (r *reader) addLostKubeState() {
+func (r *factReader) addLostKubeState() {
 	now, had := &r.facts.Kube, r.files.Last.Kube
 	r.hasReadKube = true
 	if r.isKubeLost = kubenode.HasLost(*now, had); !r.isKubeLost {
@@ -403,15 +403,15 @@ func mergeMaps(older, newer map[string]string) map[string]string {
 }
 
 // readClusterState reads the node's state in Kubernetes and CPS, for the record of a backup. A backup must also work while the cluster is down: the record then keeps the earlier values.
-func (r *reader) readClusterState(ctx context.Context) error {
-	if r.site.Kube != nil && r.facts.Node.Role != lifecycle.Storage && askBriefly(ctx, r.readKubeNode) == nil {
-		_ = askBriefly(ctx, r.readProjections)
+func (r *factReader) readClusterState(ctx context.Context) error {
+	if r.site.Kube != nil && r.facts.Node.Role != lifecycle.Storage && callWithTimeout(ctx, r.readKubeNode) == nil {
+		_ = callWithTimeout(ctx, r.readProjections)
 	}
 	return ctx.Err()
 }
 
-// readStateToReturn reads the labels, taints and projections that an installed node must get back.
-func (r *reader) readStateToReturn(ctx context.Context) error {
+// readStateToRestore reads the labels, taints and projections that an installed node must get back.
+func (r *factReader) readStateToRestore(ctx context.Context) error {
 	if err := cmp.Or(r.readFiles(ctx), r.readKubeNode(ctx)); err != nil {
 		return err
 	}
@@ -423,17 +423,17 @@ func (r *reader) readStateToReturn(ctx context.Context) error {
 // checkFilesUnchanged refuses the backup of a plan whose view of the node's files is out of date.
 func (p *planner) checkFilesUnchanged(ctx context.Context) error {
 	f := p.facts
-	now := reader{site: p.site, spec: &p.spec, facts: &f}
+	now := factReader{site: p.site, spec: &p.spec, facts: &f}
 	var err error
 	if !f.Unreachable {
-		now.inspected, err = now.machine().Identify(ctx)
+		now.inspected, err = now.newMachine().Identify(ctx)
 	}
 	if err == nil {
 		err = now.readFiles(ctx)
 	}
 	isChecked := f.LacksFiles && !f.SourceIsChosen
 	if err == nil && isChecked {
-		now.files, err = now.backups().CheckSource(ctx, now.files)
+		now.files, err = now.newBackup().CheckSource(ctx, now.files)
 	}
 	if err == nil && (now.files.Newest() != f.Newest || now.files.OnNode == f.LacksFiles || isChecked && now.files.Doubt != "") {
 		err = lifecycle.Precondition.Errorf("the node's files or backups have changed since the plan was made; make a new plan")
@@ -447,7 +447,7 @@ func (p *planner) checkLabelsUnchanged(ctx context.Context) error {
 	if e, _ := lifecycle.ExecutionFrom(ctx); !e.Resumed || p.spec.Op != OpRebuild || f.Kube.UID == "" {
 		return nil
 	}
-	now := reader{site: p.site, spec: &p.spec, facts: &f, files: files.State{Last: f.Record}}
+	now := factReader{site: p.site, spec: &p.spec, facts: &f, files: files.State{Last: f.Record}}
 	if err := now.readKubeNode(ctx); err != nil || f.Kube.UID != p.facts.Kube.UID || f.Kube.SameLabelsAndTaints(p.facts.Kube) {
 		return err
 	}

@@ -28,8 +28,8 @@ const (
 
 func goodImage() ncn.Option { return ncn.Image("boot-images", goodImageID) }
 
-// patient is a node that something happens to, in a cluster with a storage node to spare.
-type patient struct {
+// nodeFixture is a node under test, in a cluster with a spare storage node.
+type nodeFixture struct {
 	*fakes.Cluster
 	t       *testing.T
 	site    *ncn.Site
@@ -37,33 +37,33 @@ type patient struct {
 	machine *fakes.Machine
 }
 
-func onEachRole(t *testing.T, test func(*testing.T, *patient)) {
-	onPatients(t, test, "ncn-w002", "ncn-m002", "ncn-s002")
+func runOnEachRole(t *testing.T, test func(*testing.T, *nodeFixture)) {
+	runOnNodes(t, test, "ncn-w002", "ncn-m002", "ncn-s002")
 }
 
-func onKubeRoles(t *testing.T, test func(*testing.T, *patient)) {
-	onPatients(t, test, "ncn-w002", "ncn-m002")
+func runOnKubeRoles(t *testing.T, test func(*testing.T, *nodeFixture)) {
+	runOnNodes(t, test, "ncn-w002", "ncn-m002")
 }
 
-func onPatients(t *testing.T, test func(*testing.T, *patient), names ...string) {
+func runOnNodes(t *testing.T, test func(*testing.T, *nodeFixture), names ...string) {
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM16} {
 		for _, name := range names {
-			t.Run(string(release)+"/"+name, func(t *testing.T) { onPatient(t, release, name, test) })
+			t.Run(string(release)+"/"+name, func(t *testing.T) { runOnNode(t, release, name, test) })
 		}
 	}
 }
 
-func onPatient(t *testing.T, release fakes.Release, name string, test func(*testing.T, *patient)) {
+func runOnNode(t *testing.T, release fakes.Release, name string, test func(*testing.T, *nodeFixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: release, Masters: 3, Workers: 3, Storage: 4})
-		test(t, &patient{w, t, w.Site(), name, w.Machine(name)})
+		test(t, &nodeFixture{w, t, w.Site(), name, w.Machine(name)})
 	})
 }
 
-func (p *patient) isStorage() bool { return roleByName(p.name) == ncn.Storage }
+func (p *nodeFixture) isStorage() bool { return roleByName(p.name) == ncn.Storage }
 
-// elsewhere returns the node as a program with another journal sees it.
-func (p *patient) elsewhere() *patient {
+// withOtherJournal returns the node as a program with another journal sees it.
+func (p *nodeFixture) withOtherJournal() *nodeFixture {
 	other := *p
 	other.site = p.Site()
 	other.site.Journal = journal.NewMemory()
@@ -71,67 +71,67 @@ func (p *patient) elsewhere() *patient {
 	return &other
 }
 
-func (p *patient) try(v verb, opts ...ncn.Option) error {
+func (p *nodeFixture) runVerb(v verb, opts ...ncn.Option) error {
 	time.Sleep(time.Minute)
 	return v(p.t.Context(), p.site.Host(p.name), append(opts, roleByName(p.name))...)
 }
 
-func (p *patient) do(verbs ...verb) {
+func (p *nodeFixture) mustRunVerbs(verbs ...verb) {
 	p.t.Helper()
 	for _, v := range verbs {
-		require.NoError(p.t, p.try(v))
+		require.NoError(p.t, p.runVerb(v))
 	}
 }
 
-func (p *patient) cancelRebuildAfter(step string, opts ...ncn.Option) {
+func (p *nodeFixture) cancelRebuildAfter(step string, opts ...ncn.Option) {
 	_, err := cancelVerbAfter(p.t, p.Cluster, step, ncn.OpRebuild, p.site.Host(p.name), append(opts, roleByName(p.name))...)
 	require.Error(p.t, err)
 }
 
-// reinstall erases and boots the node with the separate verbs, and does not restore it.
-func (p *patient) reinstall() {
+// reinstallWithoutRestore erases and boots the node with the separate verbs, and does not restore it.
+func (p *nodeFixture) reinstallWithoutRestore() {
 	p.t.Helper()
 	if !p.isStorage() {
-		p.do(ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.PrepareEtcd)
+		p.mustRunVerbs(ncn.PreRebuild, ncn.Backup, ncn.Drain, ncn.PrepareEtcd)
 	}
-	p.do(ncn.Wipe, ncn.Reboot)
+	p.mustRunVerbs(ncn.Wipe, ncn.Reboot)
 }
 
-func (p *patient) die() {
+func (p *nodeFixture) crashNode() {
 	cutPower(p.Cluster, p.name)
 	time.Sleep(time.Hour)
 }
 
-func (p *patient) replaceDisks() {
-	p.die()
+func (p *nodeFixture) replaceDisks() {
+	p.crashNode()
 	require.NoError(p.t, p.machine.ReplaceDisks())
 }
 
-// file returns a file that the node's backups include.
-func (p *patient) file() string {
+// backedUpPath returns a file that the node's backups include.
+func (p *nodeFixture) backedUpPath() string {
 	return map[ncn.Role]string{
 		ncn.Worker: "/root/.ssh/id_rsa", ncn.Master: "/root/.config/sat/sat.toml", ncn.Storage: "/etc/ceph/ceph.client.admin.keyring",
 	}[roleByName(p.name)]
 }
 
-func (p *patient) write(text string) {
-	require.NoError(p.t, p.machine.Put(p.file(), fakes.File{Mode: 0o600, Data: []byte(text)}))
+func (p *nodeFixture) writeFile(text string) {
+	require.NoError(p.t, p.machine.Put(p.backedUpPath(), fakes.File{Mode: 0o600, Data: []byte(text)}))
 }
 
-func (p *patient) read() string {
-	text, _ := p.machine.ReadFile(p.file())
+func (p *nodeFixture) readFile() string {
+	text, _ := p.machine.ReadFile(p.backedUpPath())
 	return string(text)
 }
 
-func (p *patient) runningImage() string {
+func (p *nodeFixture) runningImage() string {
 	states, err := p.site.NodeStates(p.t.Context(), p.name)
 	require.NoError(p.t, err)
 	return states[0].Runs
 }
 
-func (p *patient) requireInService(text string) {
+func (p *nodeFixture) requireInService(text string) {
 	p.t.Helper()
-	require.Equal(p.t, text, p.read())
+	require.Equal(p.t, text, p.readFile())
 	require.NoError(p.t, ncn.IsBack(p.t.Context(), p.site.Host(p.name)))
 	require.Empty(p.t, repairsOf(p.t, p.site, p.name))
 	require.False(p.t, !p.isStorage() && isCordoned(p.Cluster, p.name))
@@ -141,48 +141,48 @@ func (p *patient) requireInService(text string) {
 }
 
 // requireRefused returns the error of a verb that must change nothing.
-func (p *patient) requireRefused(v verb, opts ...ncn.Option) error {
+func (p *nodeFixture) requireRefused(v verb, opts ...ncn.Option) error {
 	p.t.Helper()
 	calls := len(p.Calls())
-	err := p.try(v, opts...)
+	err := p.runVerb(v, opts...)
 	require.Equal(p.t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
 	require.Len(p.t, p.Calls(), calls)
 	return err
 }
 
-func (p *patient) requireChoice(v verb, opts ...ncn.Option) []string {
+func (p *nodeFixture) requireBackupChoice(v verb, opts ...ncn.Option) []string {
 	p.t.Helper()
 	var choice *ncn.BackupChoiceError
 	require.ErrorAs(p.t, p.requireRefused(v, opts...), &choice)
 	return choice.Candidates
 }
 
-// backedUp returns the contents of the node's file in all backups.
-func (p *patient) backedUp() (texts []string) {
+// readBackedUpFiles returns the contents of the node's file in all backups.
+func (p *nodeFixture) readBackedUpFiles() (texts []string) {
 	all, err := backup.List(p.t.Context(), p.Backups(), p.name)
 	require.NoError(p.t, err)
 	for _, b := range all {
 		dir := p.t.TempDir()
 		_, err := backup.Extract(p.t.Context(), p.Backups(), b.Prefix, dir, p.site.BackupOptionsOf(lifecycle.Node{})...)
 		require.NoError(p.t, err)
-		text, _ := os.ReadFile(dir + p.file())
+		text, _ := os.ReadFile(dir + p.backedUpPath())
 		texts = append(texts, string(text))
 	}
 	return texts
 }
 
 func TestRebuildOfADeadNode(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.write("mine")
-		require.NoError(t, p.try(ncn.Rebuild, goodImage()))
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
+		require.NoError(t, p.runVerb(ncn.Rebuild, goodImage()))
 		p.replaceDisks()
 		p.machine.ReplaceBoard()
 		require.ErrorAs(t, p.requireRefused(ncn.Rebuild), new(*ncn.UnreachableError))
 		opts := []ncn.Option{ncn.Unreachable()}
 		if p.isStorage() { // only an armed boot partitions blank disks
-			before := osds(p.Cluster)
-			require.ErrorIs(t, p.try(ncn.Rebuild, opts...), lifecycle.Timeout)
-			require.Equal(t, before, osds(p.Cluster))
+			before := listOSDs(p.Cluster)
+			require.ErrorIs(t, p.runVerb(ncn.Rebuild, opts...), lifecycle.Timeout)
+			require.Equal(t, before, listOSDs(p.Cluster))
 			require.Empty(t, p.Check())
 			opts = append(opts, ncn.DestroyOSDs())
 		}
@@ -196,19 +196,19 @@ func TestRebuildOfADeadNode(t *testing.T) {
 }
 
 func TestDeadFirstMasterIsReplaced(t *testing.T) {
-	onPatients(t, func(t *testing.T, p *patient) {
-		p.write("mine")
-		p.do(ncn.Backup)
-		p.die()
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
+		p.mustRunVerbs(ncn.Backup)
+		p.crashNode()
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		require.NotEqual(t, p.name, firstMaster(t, p.Cluster))
 		p.requireInService("mine")
 	}, "ncn-m001")
 }
 
 func TestDeadNodeIsArmedOnlyWhileItIsOff(t *testing.T) {
-	onKubeRoles(t, func(t *testing.T, p *patient) {
-		p.do(ncn.Backup)
+	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Backup)
 		p.OnCall(func(c fakes.Call) error {
 			if c.By.Step == "arm" && c.Writes {
 				require.False(t, p.machine.Up())
@@ -218,25 +218,25 @@ func TestDeadNodeIsArmedOnlyWhileItIsOff(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		require.Empty(t, p.Check())
 	})
 }
 
 func TestDeadNodeWithoutABackup(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.die()
-		require.Equal(t, []string{ncn.NoFiles}, p.requireChoice(ncn.Rebuild, ncn.Unreachable()))
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.NoFiles)))
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.crashNode()
+		require.Equal(t, []string{ncn.NoFiles}, p.requireBackupChoice(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable(), ncn.FromBackup(ncn.NoFiles)))
 		p.requireInService("")
 	})
 }
 
 // I2: with a wrong BMC address, the rebuild of a dead node would cut the power of a healthy one.
 func TestDeadNodeWithTheBMCOfAnotherNode(t *testing.T) {
-	onPatients(t, func(t *testing.T, p *patient) {
-		p.do(ncn.Backup)
-		p.die()
+	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Backup)
+		p.crashNode()
 		nodes, err := p.Nodes(t.Context())
 		require.NoError(t, err)
 		dead := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == p.name })
@@ -252,31 +252,31 @@ func TestDeadNodeWithTheBMCOfAnotherNode(t *testing.T) {
 }
 
 func TestNodeThatAnswersAgainIsNotErasedUnsaved(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.do(ncn.Backup)
-		p.die()
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Backup)
+		p.crashNode()
 		run := stopVerbAfter(t, "backup", ncn.Rebuild, p.site.Host(p.name), roleByName(p.name), ncn.Unreachable())
 		turnOn(t, p.Cluster, p.name)
 		time.Sleep(time.Hour)
-		p.write("newer")
+		p.writeFile("newer")
 		require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		p.requireInService("newer")
 	})
 }
 
 func TestBackToTheOldImageWhenTheNewOneDoesNotComeUp(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.write("mine")
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
 		require.ErrorIs(t, p.requireRefused(ncn.Rollback), lifecycle.Precondition, "it has had one image only")
-		require.NoError(t, p.try(ncn.Rebuild, goodImage()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, goodImage()))
 		p.BreakBootImage("boot-images/" + badImageID)
 		began := time.Now()
-		require.ErrorIs(t, p.try(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Timeout)
+		require.ErrorIs(t, p.runVerb(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Timeout)
 		require.Less(t, time.Since(began), 45*time.Minute, "the clean-up does not wait for the boot again")
 
-		p = p.elsewhere()
-		require.NoError(t, p.try(ncn.Rollback, ncn.Unreachable()))
+		p = p.withOtherJournal()
+		require.NoError(t, p.runVerb(ncn.Rollback, ncn.Unreachable()))
 		p.requireInService("mine")
 		require.Contains(t, p.runningImage(), goodImageID)
 		require.ErrorIs(t, p.requireRefused(ncn.Rollback), lifecycle.Precondition, "it does not return to the bad image")
@@ -284,152 +284,152 @@ func TestBackToTheOldImageWhenTheNewOneDoesNotComeUp(t *testing.T) {
 }
 
 func TestRollbackOfANodeInService(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 		first := p.runningImage()
-		require.NoError(t, p.try(ncn.Rebuild, goodImage()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, goodImage()))
 		p.site.Retain = &backup.Keep{Last: 1}
-		p.do(ncn.Backup, ncn.Rebuild)
-		p.write("newer")
-		p.do(ncn.Rollback)
+		p.mustRunVerbs(ncn.Backup, ncn.Rebuild)
+		p.writeFile("newer")
+		p.mustRunVerbs(ncn.Rollback)
 		p.requireInService("newer")
 		require.Equal(t, first, p.runningImage())
 	})
 }
 
 func TestRebuildAfterACancelThatLeftTheNodeOff(t *testing.T) {
-	onKubeRoles(t, func(t *testing.T, p *patient) {
-		p.write("mine")
+	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
 		_, err := p.Kube().PatchNode(t.Context(), p.name, kube.NodePatch{Labels: map[string]*string{"rack": new("7")}})
 		require.NoError(t, err)
 		p.cancelRebuildAfter("remove")
-		require.NoError(t, p.elsewhere().try(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.withOtherJournal().runVerb(ncn.Rebuild, ncn.Unreachable()))
 		p.requireInService("mine")
 		require.Equal(t, "7", kubeNode(t, p.Kubernetes(), p.name).Labels["rack"])
 
 		_, err = p.Kube().PatchNode(t.Context(), p.name, kube.NodePatch{Labels: map[string]*string{"rack": nil}})
 		require.NoError(t, err)
-		p.do(ncn.Rebuild)
+		p.mustRunVerbs(ncn.Rebuild)
 		require.NotContains(t, kubeNode(t, p.Kubernetes(), p.name).Labels, "rack", "a removed label stays away")
 	})
 }
 
 // Restore is left out, because the files come from elsewhere. The node then serves for half a year.
 func TestRebuildOfANodeInServiceKeepsItsFiles(t *testing.T) {
-	onKubeRoles(t, func(t *testing.T, p *patient) {
-		p.write("january")
-		p.reinstall()
-		p.write("january")
-		p.do(ncn.PostRebuild, ncn.PostRebuildKube, ncn.Validate)
+	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("january")
+		p.reinstallWithoutRestore()
+		p.writeFile("january")
+		p.mustRunVerbs(ncn.PostRebuild, ncn.PostRebuildKube, ncn.Validate)
 		time.Sleep(halfAYear)
-		p.write("july")
-		candidates := p.requireChoice(ncn.Rebuild)
+		p.writeFile("july")
+		candidates := p.requireBackupChoice(ncn.Rebuild)
 		require.Equal(t, ncn.CurrentFiles, candidates[0])
-		require.NoError(t, p.try(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.FromBackup(ncn.CurrentFiles)))
 		p.requireInService("july")
 
-		require.NoError(t, p.try(ncn.Rebuild, ncn.FromBackup(candidates[1])))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.FromBackup(candidates[1])))
 		p.requireInService("january")
-		require.Equal(t, "july", p.backedUp()[0])
+		require.Equal(t, "july", p.readBackedUpFiles()[0])
 	})
 }
 
 func TestRestoreRightAfterBackupChangesNothing(t *testing.T) {
-	onKubeRoles(t, func(t *testing.T, p *patient) {
-		p.write("january")
-		p.reinstall()
-		p.do(ncn.PostRebuild, ncn.PostRebuildKube, ncn.Validate)
+	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("january")
+		p.reinstallWithoutRestore()
+		p.mustRunVerbs(ncn.PostRebuild, ncn.PostRebuildKube, ncn.Validate)
 		time.Sleep(halfAYear)
-		p.write("july")
-		p.do(ncn.Backup)
-		p.requireChoice(ncn.Restore)
-		require.NoError(t, p.try(ncn.Restore, ncn.FromBackup(ncn.CurrentFiles)))
-		p.do(ncn.Rebuild)
+		p.writeFile("july")
+		p.mustRunVerbs(ncn.Backup)
+		p.requireBackupChoice(ncn.Restore)
+		require.NoError(t, p.runVerb(ncn.Restore, ncn.FromBackup(ncn.CurrentFiles)))
+		p.mustRunVerbs(ncn.Rebuild)
 		p.requireInService("july")
 	})
 }
 
 // I18.
 func TestRestoreSavesTheFilesThatItReplaces(t *testing.T) {
-	onKubeRoles(t, func(t *testing.T, p *patient) {
-		p.write("january")
-		p.do(ncn.Backup)
+	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("january")
+		p.mustRunVerbs(ncn.Backup)
 		for _, text := range []string{"june", "july"} {
-			p.write(text)
-			p.do(ncn.Restore)
-			require.Equal(t, "january", p.read())
+			p.writeFile(text)
+			p.mustRunVerbs(ncn.Restore)
+			require.Equal(t, "january", p.readFile())
 		}
-		require.Equal(t, []string{"july", "june", "january"}, p.backedUp())
+		require.Equal(t, []string{"july", "june", "january"}, p.readBackedUpFiles())
 	})
 }
 
 func TestRestoreFromAnotherMachineCounts(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.write("january")
-		p.reinstall()
-		p.elsewhere().do(ncn.Restore, ncn.PostRebuild)
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("january")
+		p.reinstallWithoutRestore()
+		p.withOtherJournal().mustRunVerbs(ncn.Restore, ncn.PostRebuild)
 		time.Sleep(halfAYear)
-		p.write("july")
-		p.do(ncn.Rebuild)
-		require.Equal(t, "july", p.read())
+		p.writeFile("july")
+		p.mustRunVerbs(ncn.Rebuild)
+		require.Equal(t, "july", p.readFile())
 	})
 }
 
 func TestRebuildFinishedFromAnotherMachine(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.write("mine")
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
 		p.cancelRebuildAfter("boot")
-		p.elsewhere().do(ncn.Rebuild)
+		p.withOtherJournal().mustRunVerbs(ncn.Rebuild)
 		p.requireInService("mine")
 	})
 }
 
 func TestRebuildWithAnotherJournal(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.write("mine")
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
 		p.Fail(fakes.Exec.Command("ncn.restore"), lifecycle.Denied)
-		require.Error(t, p.try(ncn.Rebuild))
-		p.elsewhere().do(ncn.Rebuild)
+		require.Error(t, p.runVerb(ncn.Rebuild))
+		p.withOtherJournal().mustRunVerbs(ncn.Rebuild)
 		p.requireInService("mine")
 	})
 }
 
 // The reboot installs the node on its blank disks, and nobody learns the new host key.
 func TestRebuildAfterNewDisksUsesTheBackup(t *testing.T) {
-	onKubeRoles(t, func(t *testing.T, p *patient) {
-		p.write("mine")
-		p.do(ncn.Backup)
+	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
+		p.mustRunVerbs(ncn.Backup)
 		p.replaceDisks()
-		require.Error(t, p.try(ncn.Reboot))
+		require.Error(t, p.runVerb(ncn.Reboot))
 		require.ErrorAs(t, p.requireRefused(ncn.Rebuild), new(*ncn.UnreachableError))
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		p.requireInService("mine")
 	})
 }
 
 func TestWipeErasesNothingThatHasNoBackup(t *testing.T) {
 	for _, editsAfterWipe := range []bool{false, true} {
-		onKubeRoles(t, func(t *testing.T, p *patient) {
-			p.write("january")
-			p.do(ncn.Backup)
+		runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+			p.writeFile("january")
+			p.mustRunVerbs(ncn.Backup)
 			time.Sleep(halfAYear)
-			p.write("july")
-			if p.do(ncn.Drain, ncn.PrepareEtcd, ncn.Wipe); editsAfterWipe {
-				p.write("august")
+			p.writeFile("july")
+			if p.mustRunVerbs(ncn.Drain, ncn.PrepareEtcd, ncn.Wipe); editsAfterWipe {
+				p.writeFile("august")
 			}
-			want := p.read()
-			p.do(ncn.Reboot, ncn.Restore)
-			require.Equal(t, want, p.read())
+			want := p.readFile()
+			p.mustRunVerbs(ncn.Reboot, ncn.Restore)
+			require.Equal(t, want, p.readFile())
 		})
 	}
 }
 
 func TestResumeAfterAnEditErasesNothing(t *testing.T) {
 	for _, step := range []string{"backup", "wipe"} {
-		onKubeRoles(t, func(t *testing.T, p *patient) {
+		runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, p.site.Host(p.name), roleByName(p.name))
-			p.write("today")
+			p.writeFile("today")
 			require.ErrorIs(t, p.site.Resume(t.Context(), run), lifecycle.Precondition)
-			p.do(ncn.Rebuild)
+			p.mustRunVerbs(ncn.Rebuild)
 			p.requireInService("today")
 		})
 	}
@@ -437,11 +437,11 @@ func TestResumeAfterAnEditErasesNothing(t *testing.T) {
 
 func TestStorageNodeCanBeRebuiltAfterAWipeWithoutItsBoot(t *testing.T) {
 	for _, image := range []ncn.Option{goodImage(), nil} {
-		onPatients(t, func(t *testing.T, p *patient) {
-			p.write("mine")
+		runOnNodes(t, func(t *testing.T, p *nodeFixture) {
+			p.writeFile("mine")
 			p.cancelRebuildAfter("wipe", image)
 			require.ErrorIs(t, p.requireRefused(ncn.Restore), lifecycle.Precondition)
-			require.NoError(t, p.try(ncn.Rebuild, image))
+			require.NoError(t, p.runVerb(ncn.Rebuild, image))
 			p.requireInService("mine")
 		}, "ncn-s002")
 	}
@@ -449,9 +449,9 @@ func TestStorageNodeCanBeRebuiltAfterAWipeWithoutItsBoot(t *testing.T) {
 
 // The node is off, so it cannot register in Kubernetes, and nothing is worth waiting for.
 func TestRefusedPowerOnEndsTheRunSoon(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 		p.Fail(fakes.PowerSet.On(p.name).After(1), lifecycle.Denied)
-		require.ErrorIs(t, p.try(ncn.Rebuild), lifecycle.Denied)
+		require.ErrorIs(t, p.runVerb(ncn.Rebuild), lifecycle.Denied)
 		calls := slices.DeleteFunc(p.Calls(), func(c fakes.Call) bool { return c.Op != fakes.PowerSet })
 		require.Less(t, time.Since(calls[len(calls)-1].Time), 5*time.Minute)
 	})
@@ -459,7 +459,7 @@ func TestRefusedPowerOnEndsTheRunSoon(t *testing.T) {
 
 // The first cancel ends the wait for the boot, and the second one the waits of the clean-up.
 func TestCancelEndsTheWaitsForABoot(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 		p.BreakBootImage("boot-images/" + badImageID)
 		var booting time.Time
 		p.site.Observe = func(e lifecycle.Event) {
@@ -468,13 +468,13 @@ func TestCancelEndsTheWaitsForABoot(t *testing.T) {
 				require.NoError(t, p.Journal().Signal(t.Context(), e.Run, lifecycle.Request{Action: lifecycle.ActionCancel}))
 			}
 		}
-		require.ErrorIs(t, p.try(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Canceled)
+		require.ErrorIs(t, p.runVerb(ncn.Rebuild, ncn.Image("boot-images", badImageID)), lifecycle.Canceled)
 		require.Less(t, time.Since(booting), time.Minute)
 	})
 }
 
 // failJobAt runs a job that must fail at a step, and ends the fault.
-func (p *patient) failJobAt(step string, spec ncn.Spec) (*job.Service, string) {
+func (p *nodeFixture) failJobAt(step string, spec ncn.Spec) (*job.Service, string) {
 	p.OnCall(func(c fakes.Call) error {
 		if c.By.Step == step {
 			return lifecycle.Denied
@@ -482,7 +482,7 @@ func (p *patient) failJobAt(step string, spec ncn.Spec) (*job.Service, string) {
 		return nil
 	}, nil)
 	defer p.OnCall(nil, nil)
-	jobs := jobsOf(p.site)
+	jobs := newJobService(p.site)
 	spec.Hosts, spec.Role = []string{p.name}, ncn.AnyRole
 	id, err := jobs.Submit(p.t.Context(), spec)
 	require.NoError(p.t, err)
@@ -490,7 +490,7 @@ func (p *patient) failJobAt(step string, spec ncn.Spec) (*job.Service, string) {
 	return jobs, id
 }
 
-func (p *patient) continueJob(jobs *job.Service, id string) error {
+func (p *nodeFixture) continueJob(jobs *job.Service, id string) error {
 	require.NoError(p.t, jobs.Continue(p.t.Context(), id))
 	return jobs.Drive(p.t.Context(), id)
 }
@@ -498,11 +498,11 @@ func (p *patient) continueJob(jobs *job.Service, id string) error {
 // The node serves for another week, until the next maintenance window.
 func TestRetryMakesANewBackup(t *testing.T) {
 	for _, step := range []string{"drain", "bmc-recheck"} {
-		onKubeRoles(t, func(t *testing.T, p *patient) {
-			p.write("last week")
+		runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
+			p.writeFile("last week")
 			jobs, id := p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild})
 			time.Sleep(7 * 24 * time.Hour)
-			p.write("today")
+			p.writeFile("today")
 			require.NoError(t, p.continueJob(jobs, id))
 			p.requireInService("today")
 		})
@@ -510,8 +510,8 @@ func TestRetryMakesANewBackup(t *testing.T) {
 }
 
 func TestRetryAfterAFaultOfTheBMC(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.write("mine")
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.writeFile("mine")
 		require.NoError(t, p.continueJob(p.failJobAt("power-off", ncn.Spec{Op: ncn.OpRebuild})))
 		p.requireInService("mine")
 	})
@@ -520,8 +520,8 @@ func TestRetryAfterAFaultOfTheBMC(t *testing.T) {
 // The failed run has disarmed the node, and may have left it off.
 func TestRetryAfterTheBMCWasRepaired(t *testing.T) {
 	for _, step := range []string{"boot-device", "power-on"} {
-		onEachRole(t, func(t *testing.T, p *patient) {
-			p.write("mine")
+		runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+			p.writeFile("mine")
 			require.NoError(t, p.continueJob(p.failJobAt(step, ncn.Spec{Op: ncn.OpRebuild})))
 			p.requireInService("mine")
 		})
@@ -530,8 +530,8 @@ func TestRetryAfterTheBMCWasRepaired(t *testing.T) {
 
 func TestContinueDoesNotEraseAnInstalledNodeAgain(t *testing.T) {
 	for _, step := range []string{"restore", "wait-healthy"} {
-		onEachRole(t, func(t *testing.T, p *patient) {
-			p.write("mine")
+		runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+			p.writeFile("mine")
 			spec := ncn.Spec{Op: ncn.OpRebuild, DestroyOSDs: p.isStorage()}
 			require.NoError(t, p.continueJob(p.failJobAt(step, spec)))
 			p.requireInService("mine")
@@ -542,21 +542,21 @@ func TestContinueDoesNotEraseAnInstalledNodeAgain(t *testing.T) {
 
 // The job's consent does not cover files that the node may have got since its restore.
 func TestContinueAsksBeforeItErasesARestoredNodeUnseen(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 		jobs, id := p.failJobAt("wait-healthy", ncn.Spec{Op: ncn.OpRebuild})
-		p.write("newer")
-		p.die()
+		p.writeFile("newer")
+		p.crashNode()
 		require.Error(t, p.continueJob(jobs, id))
-		require.Equal(t, "newer", p.read())
+		require.Equal(t, "newer", p.readFile())
 	})
 }
 
 // A crash after the new image was set starts the old system with the new kernel command line.
 func TestUpgradeReinstallsANodeThatHasOnlyBootedTheNewImage(t *testing.T) {
-	onPatients(t, func(t *testing.T, p *patient) {
-		p.do(ncn.Rebuild)
-		require.NoError(t, p.try(ncn.SetBootParameters, goodImage()))
-		p.die()
+	runOnNodes(t, func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Rebuild)
+		require.NoError(t, p.runVerb(ncn.SetBootParameters, goodImage()))
+		p.crashNode()
 		require.NoError(t, power.SetBoot(t.Context(), p.Power(), bmcOfNode(p.Cluster, p.name), power.Boot{Device: power.PXE, EFI: true}))
 		turnOn(t, p.Cluster, p.name)
 		time.Sleep(time.Hour)
@@ -569,7 +569,7 @@ func TestUpgradeReinstallsANodeThatHasOnlyBootedTheNewImage(t *testing.T) {
 // The job has erased nothing, so its consent does not cover a node that it cannot back up now.
 func TestContinueAsksBeforeItErasesALiveNodeUnseen(t *testing.T) {
 	for _, fault := range []lifecycle.Kind{lifecycle.Denied, lifecycle.Unavailable} {
-		onEachRole(t, func(t *testing.T, p *patient) {
+		runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 			p.Fail(fakes.Exec.Command("ncn.wipe-start"), lifecycle.Invalid)
 			jobs, id := p.failJobAt("no step", ncn.Spec{Op: ncn.OpRebuild})
 			time.Sleep(time.Hour)
@@ -584,11 +584,11 @@ func TestContinueAsksBeforeItErasesALiveNodeUnseen(t *testing.T) {
 }
 
 func TestContinueAcceptsADeadNodeThatAnotherJobHasRebuilt(t *testing.T) {
-	onEachRole(t, func(t *testing.T, p *patient) {
-		p.do(ncn.Backup)
-		p.die()
+	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
+		p.mustRunVerbs(ncn.Backup)
+		p.crashNode()
 		jobs, id := p.failJobAt("boot-device", ncn.Spec{Op: ncn.OpRebuild, Unreachable: true})
-		require.NoError(t, p.try(ncn.Rebuild, ncn.Unreachable()))
+		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		require.NoError(t, p.continueJob(jobs, id))
 		require.Equal(t, 2, p.machine.Generation())
 	})

@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// rebuild plans and runs the rebuild of ncn-w001. What between does happens between the two.
-func rebuild(ctx context.Context, w *fakes.Cluster, site *ncn.Site, between func(), opts ...lifecycle.Option) error {
+// planAndRunRebuild plans the rebuild of ncn-w001, calls between, and runs the plan.
+func planAndRunRebuild(ctx context.Context, w *fakes.Cluster, site *ncn.Site, between func(), opts ...lifecycle.Option) error {
 	p, err := site.Host("ncn-w001").Plan(ctx, ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 	if err != nil {
 		return err
@@ -25,26 +25,26 @@ func rebuild(ctx context.Context, w *fakes.Cluster, site *ncn.Site, between func
 	return lifecycle.Run(ctx, p, append([]lifecycle.Option{lifecycle.WithJournal(w.Journal())}, opts...)...)
 }
 
-func disk(c *fakes.Cluster, change func([]*fakes.Device) []*fakes.Device) func() {
+func changeDisks(c *fakes.Cluster, change func([]*fakes.Device) []*fakes.Device) func() {
 	return func() { c.Machine("ncn-w001").Disks(change) }
 }
 
-func extraDisk(disks []*fakes.Device) []*fakes.Device {
+func appendExtraDisk(disks []*fakes.Device) []*fakes.Device {
 	return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4"})
 }
 
-// Whatever is wrong is said with its reason before anything is changed, and says what to do.
+// Each refusal comes before any change, and names the reason and the next step.
 func TestRefusals(t *testing.T) {
 	mount := func(at string) func([]*fakes.Device) []*fakes.Device {
 		return func(disks []*fakes.Device) []*fakes.Device {
-			disks = extraDisk(disks)
+			disks = appendExtraDisk(disks)
 			disks[3].Mount = at
 			return disks
 		}
 	}
 	sign := func(sig string, owner ...string) func([]*fakes.Device) []*fakes.Device {
 		return func(disks []*fakes.Device) []*fakes.Device {
-			disks = extraDisk(disks)
+			disks = appendExtraDisk(disks)
 			disks[3].Signature, disks[3].Owner = sig, strings.Join(owner, "")
 			return disks
 		}
@@ -69,13 +69,13 @@ func TestRefusals(t *testing.T) {
 			kind:    lifecycle.Precondition, says: []string{"x9000c0s1b0n0"},
 		},
 		"a disk appeared since the plan": {
-			between: func(w *fakes.Cluster) { disk(w, extraDisk)() },
+			between: func(w *fakes.Cluster) { changeDisks(w, appendExtraDisk)() },
 			kind:    lifecycle.Precondition, says: []string{"wwn-0x5000c500a1b2c3d4", "appeared", "make a new plan"},
 		},
 		"a second path to a disk appeared since the plan": {
 			between: func(w *fakes.Cluster) {
-				disk(w, func(d []*fakes.Device) []*fakes.Device {
-					d = extraDisk(d)
+				changeDisks(w, func(d []*fakes.Device) []*fakes.Device {
+					d = appendExtraDisk(d)
 					d[3].WWN = d[2].WWN
 					return d
 				})()
@@ -83,23 +83,23 @@ func TestRefusals(t *testing.T) {
 			kind: lifecycle.Precondition, says: []string{"same ID", "/dev/sdc"},
 		},
 		"a mounted disk": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { disk(w, mount("/srv/data"))() },
+			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, mount("/srv/data"))() },
 			kind:   lifecycle.Precondition, says: []string{"/srv/data", "unmount it"},
 		},
 		"an unknown signature": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { disk(w, sign("gpfs"))() },
+			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, sign("gpfs"))() },
 			kind:   lifecycle.Precondition, says: []string{"gpfs", "find its owner"},
 		},
 		"a disk on a storage network": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				disk(w, func(d []*fakes.Device) []*fakes.Device { d = extraDisk(d); d[3].Tran = "fc"; return d })()
+				changeDisks(w, func(d []*fakes.Device) []*fakes.Device { d = appendExtraDisk(d); d[3].Tran = "fc"; return d })()
 			},
 			kind: lifecycle.Precondition, says: []string{"/dev/sdd", "fc", "other machines"},
 		},
 		"a foreign volume group": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				disk(w, func(d []*fakes.Device) []*fakes.Device {
-					d = extraDisk(d)
+				changeDisks(w, func(d []*fakes.Device) []*fakes.Device {
+					d = appendExtraDisk(d)
 					d[3].Signature = "LVM2_member"
 					d[3].Children = []*fakes.Device{{Name: "/dev/mapper/customer--data-home", Type: "lvm", Signature: "xfs"}}
 					return d
@@ -108,35 +108,35 @@ func TestRefusals(t *testing.T) {
 			kind: lifecycle.Precondition, says: []string{"customer-data"},
 		},
 		"a Ceph OSD whose volume group is not active": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { disk(w, sign("LVM2_member", "ceph-8f54f12c"))() },
+			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, sign("LVM2_member", "ceph-8f54f12c"))() },
 			kind:   lifecycle.Precondition, says: []string{"/dev/sdd", "volume group ceph-8f54f12c", "find its owner"},
 		},
 		"a volume group that LVM does not tell": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { disk(w, sign("LVM2_member"))() },
+			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, sign("LVM2_member"))() },
 			kind:   lifecycle.Precondition, says: []string{"/dev/sdd", "unknown volume group"},
 		},
 		"a stopped array of another machine": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { disk(w, sign("linux_raid_member", "ncn-s003:ROOT"))() },
+			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, sign("linux_raid_member", "ncn-s003:ROOT"))() },
 			kind:   lifecycle.Precondition, says: []string{"/dev/sdd", "not running", "ncn-s003:ROOT"},
 		},
 		"a stopped array without a name": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { disk(w, sign("linux_raid_member"))() },
+			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, sign("linux_raid_member"))() },
 			kind:   lifecycle.Precondition, says: []string{"/dev/sdd", "not running"},
 		},
 		"a file system that the installation did not make": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { disk(w, sign("xfs"))() },
+			before: func(w *fakes.Cluster, _ *ncn.Site) { changeDisks(w, sign("xfs"))() },
 			kind:   lifecycle.Precondition, says: []string{"/dev/sdd", "file system", "find its owner"},
 		},
 		"an unreadable disk": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				disk(w, func(d []*fakes.Device) []*fakes.Device { d = extraDisk(d); d[3].Unreadable = true; return d })()
+				changeDisks(w, func(d []*fakes.Device) []*fakes.Device { d = appendExtraDisk(d); d[3].Unreadable = true; return d })()
 			},
 			kind: lifecycle.Precondition, says: []string{"/dev/sdd", "cannot be read"},
 		},
 		"an NVMe disk behind a network": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				disk(w, func(d []*fakes.Device) []*fakes.Device {
-					d = extraDisk(d)
+				changeDisks(w, func(d []*fakes.Device) []*fakes.Device {
+					d = appendExtraDisk(d)
 					d[3].Name, d[3].Tran, d[3].Transport = "/dev/nvme0n1", "nvme", "tcp"
 					return d
 				})()
@@ -145,13 +145,13 @@ func TestRefusals(t *testing.T) {
 		},
 		"a disk without an identity": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				disk(w, func(d []*fakes.Device) []*fakes.Device { d[2].WWN, d[2].Serial = "", ""; return d })()
+				changeDisks(w, func(d []*fakes.Device) []*fakes.Device { d[2].WWN, d[2].Serial = "", ""; return d })()
 			},
 			kind: lifecycle.Precondition, says: []string{"WWN", "serial"},
 		},
 		"no disk to erase": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				disk(w, func(d []*fakes.Device) []*fakes.Device { return d[:2] })()
+				changeDisks(w, func(d []*fakes.Device) []*fakes.Device { return d[:2] })()
 			},
 			kind: lifecycle.Precondition, says: []string{"no disk would be erased"},
 		},
@@ -174,7 +174,7 @@ func TestRefusals(t *testing.T) {
 			kind: lifecycle.NotFound, says: []string{"ncn-w099"},
 		},
 		"a host unknown to an inventory that does not name it": {
-			before: func(_ *fakes.Cluster, s *ncn.Site) { s.Inventory = silent{s.Inventory} },
+			before: func(_ *fakes.Cluster, s *ncn.Site) { s.Inventory = bareErrorInventory{s.Inventory} },
 			call: func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
 				_, err := s.Hosts(ctx, "ncn-w099")
 				return err
@@ -225,7 +225,7 @@ func TestRefusals(t *testing.T) {
 						if c.between != nil {
 							between = func() { c.between(w) }
 						}
-						return rebuild(ctx, w, s, between)
+						return planAndRunRebuild(ctx, w, s, between)
 					}
 				}
 				err := c.call(t.Context(), w, site)
@@ -251,7 +251,7 @@ func TestBackupThatDoesNotReadBack(t *testing.T) {
 			}
 			return nil
 		})
-		err := rebuild(t.Context(), w, w.Site(), nil)
+		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 		requireNotErased(t, w, "ncn-w001")
@@ -276,7 +276,7 @@ func TestSecondDriverIsRefused(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.NoError(t, rebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first), lifecycle.WithOwner("first")))
+		require.NoError(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first), lifecycle.WithOwner("first")))
 		var held *lifecycle.LockedError
 		require.ErrorAs(t, other, &held)
 		require.Equal(t, "first", held.Owner)
@@ -284,9 +284,9 @@ func TestSecondDriverIsRefused(t *testing.T) {
 	})
 }
 
-// silent is an inventory whose errors name nothing.
-type silent struct{ lifecycle.Inventory }
+// bareErrorInventory is an inventory whose errors name neither the operation nor the host.
+type bareErrorInventory struct{ lifecycle.Inventory }
 
-func (silent) Node(context.Context, string) (lifecycle.Node, error) {
+func (bareErrorInventory) Node(context.Context, string) (lifecycle.Node, error) {
 	return lifecycle.Node{}, lifecycle.NotFound
 }

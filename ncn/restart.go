@@ -22,7 +22,7 @@ func (p *planner) restartProcedure() procedure {
 		proc.needs = append(proc.needs, viaBSS)
 	}
 	if op.restartsInPlace() || op != OpPowerOn && !f.Off && p.spec.Force == "" {
-		proc.needs = append(proc.needs, p.site.gateNeeds(f.Node.Role)...)
+		proc.needs = append(proc.needs, p.site.gateTransports(f.Node.Role)...)
 	}
 	isTakenOut := op == OpMaintain || op == OpReboot && (f.isInService() || f.NoBMC)
 	if isTakenOut && f.Node.Role != lifecycle.Storage {
@@ -33,23 +33,23 @@ func (p *planner) restartProcedure() procedure {
 	}
 	switch {
 	case op == OpMaintain:
-		proc.runbook = runbookOf(p.newRestarter, restarter.maintain)
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planMaintain)
 	case op == OpReboot && isTakenOut:
-		proc.optional, proc.runbook = []string{viaCFS}, runbookOf(p.newRestarter, restarter.rebootInService)
+		proc.optional, proc.runbook = []string{viaCFS}, lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootInService)
 	case op == OpReboot:
-		proc.runbook = runbookOf(p.newRestarter, restarter.rebootOutOfService)
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planRebootOutOfService)
 	case op == OpPowerOn:
-		proc.reads, proc.runbook = nil, runbookOf(p.newRestarter, restarter.powerOn)
+		proc.reads, proc.runbook = nil, lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerOn)
 	case op == OpPowerOff:
-		proc.runbook = runbookOf(p.newRestarter, restarter.powerOff)
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerOff)
 	default:
-		proc.runbook = runbookOf(p.newRestarter, restarter.powerCycle)
+		proc.runbook = lazyRunbook(p.newRestartRunbooks, restartRunbooks.planPowerCycle)
 	}
 	return proc
 }
 
 // restartRunbooks lists the steps of reboots, maintenance and power operations.
-type restarter struct {
+type restartRunbooks struct {
 	node    node
 	role    lifecycle.Role
 	state   restartState
@@ -59,46 +59,46 @@ type restarter struct {
 	followsFailure bool // the plan replaces a failed run of its job, and installs no new system
 
 	// For a storage node after its wipe.
-	storage          storage
+	storage          storageRunbooks
 	runsWipedSystem  bool // the node still runs the system from before the wipe
 	mayResetOverlays bool // its boot parameters have, or will have, rd.live.overlay.reset
 }
 
-func (p *planner) newRestarter() restarter {
+func (p *planner) newRestartRunbooks() restartRunbooks {
 	f := p.facts
-	s := restarter{node: p.newNode(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
+	s := restartRunbooks{node: p.newNode(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
 	if s.role == lifecycle.Storage {
-		s.storage, s.runsWipedSystem = p.newStorage(), f.AwaitsInstall && f.Boot != ""
+		s.storage, s.runsWipedSystem = p.newStorageRunbooks(), f.AwaitsInstall && f.Boot != ""
 		s.mayResetOverlays = f.AwaitsInstall || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
 	}
-	installs := f.installs(p.spec.Op)
+	installs := f.installsSystem(p.spec.Op)
 	s.followsFailure = f.Follows != "" && !installs
 	switch wasArmed := f.Previous != nil && bss.Armed(bss.Entry{Params: f.Previous.Params}); {
 	case installs && s.role == lifecycle.Storage:
-		s.mayBoot = s.storage.mayInstall
+		s.mayBoot = s.storage.checkInstallKeepsOSDs
 	case installs && s.role == lifecycle.Master:
-		s.mayBoot = p.newMaster().first.CheckIsOther
+		s.mayBoot = p.newMasterRunbooks().first.CheckIsOther
 	case !installs || !wasArmed: // else a worker is meant to erase itself
 		s.mayBoot = s.node.params.CheckKeepsSystem
 	}
 	return s
 }
 
-func (s restarter) maintain() (r runbook) {
-	outage := s.outage()
+func (s restartRunbooks) planMaintain() (r runbook) {
+	outage := s.outageGate()
 	r.checkAtPlanning(s.mayBoot)
-	s.takeOut(&r, s.node.returns.CanBoot)
-	r.do(outage.IsBackStep())
-	s.putBackAtEnd(&r)
+	s.addOutOfServiceSteps(&r, s.node.returnGate.CanBoot)
+	r.addSteps(outage.IsBackStep())
+	s.addFinalUncordonAndUnlock(&r)
 	return r
 }
 
 // planRebootInService drains the node first. A node without a BMC always gets this runbook, whatever its state.
-func (s restarter) rebootInService() (r runbook) {
-	n, outage := s.node, s.outage()
-	canReturn := n.returns.CanBoot
+func (s restartRunbooks) planRebootInService() (r runbook) {
+	n, outage := s.node, s.outageGate()
+	canReturn := n.returnGate.CanBoot
 	if !s.state.NoBMC {
-		canReturn = step.All(n.bmc.CheckPermitted, n.returns.CanBoot)
+		canReturn = step.All(n.bmc.CheckPermitted, n.returnGate.CanBoot)
 	}
 	mayTurnOff := step.All(s.mayBoot, s.checkNoDiskAdded, s.checkCordoned, outage.Recheck)
 	r.checkAtPlanning(s.mayBoot)
@@ -109,137 +109,137 @@ func (s restarter) rebootInService() (r runbook) {
 		r.checkAtPlanning(outage.CheckHealthCommand)
 	}
 
-	s.takeOut(&r, canReturn)
+	s.addOutOfServiceSteps(&r, canReturn)
 	switch {
 	case s.state.NoBMC:
-		r.do(n.restart.CommandSteps(mayTurnOff)...)
+		r.addSteps(n.restart.CommandSteps(mayTurnOff)...)
 	case s.state.NoBSS:
-		r.do(n.restart.ShutdownStep(mayTurnOff))
-		r.do(n.restart.PowerOnStep(s.mayBoot))
+		r.addSteps(n.restart.ShutdownStep(mayTurnOff))
+		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 	case s.state.FromDisk: // BSS may name the kernel of another image than the installed one
-		r.do(n.restart.ShutdownStep(canReturn, mayTurnOff))
-		r.do(n.restart.DiskPowerOnStep(s.mayBoot))
+		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
+		r.addSteps(n.restart.DiskPowerOnStep(s.mayBoot))
 	default:
-		r.do(n.bmc.NetworkBootStep(canReturn))
-		r.do(n.restart.ShutdownStep(canReturn, mayTurnOff))
-		r.do(n.restart.PowerOnAfterShutdownStep(s.mayBoot))
-		r.do(n.restart.BootScriptStep())
+		r.addSteps(n.bmc.NetworkBootStep(canReturn))
+		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
+		r.addSteps(n.restart.PowerOnAfterShutdownStep(s.mayBoot))
+		r.addSteps(n.restart.BootScriptStep())
 	}
-	r.do(n.restart.WaitSteps()...)
+	r.addSteps(n.restart.WaitSteps()...)
 	if n.services.UsesCFS {
-		r.do(n.services.ConfiguredStep())
+		r.addSteps(n.services.ConfiguredStep())
 	}
-	r.do(outage.IsBackStep())
+	r.addSteps(outage.IsBackStep())
 
 	if !s.state.NoBMC {
-		r.atEnd(n.restart.PowerOnAtEndStep(n.params.CheckKeepsSystem))
+		r.addFinally(n.restart.PowerOnAtEndStep(n.params.CheckKeepsSystem))
 	}
-	s.putBackAtEnd(&r)
+	s.addFinalUncordonAndUnlock(&r)
 	return r
 }
 
-// rebootOutOfService boots a node that is wiped, off or armed. That boot may install a new system.
-func (s restarter) rebootOutOfService() (r runbook) {
+// planRebootOutOfService boots a node that is wiped, off or armed. That boot may install a new system.
+func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	n, isRunning := s.node, !s.state.Off && !s.state.Wiped
-	canReturn := step.All(n.bmc.CheckPermitted, n.returns.CanBoot)
+	canReturn := step.All(n.bmc.CheckPermitted, n.returnGate.CanBoot)
 	mayTurnOff := step.All(s.mayBoot, s.checkWasOn, s.checkNoDiskAdded, n.outage.Recheck)
 	if isRunning {
 		r.checkAtPlanning(s.mayBoot, n.outage.CouldGoDown, canReturn)
-		s.passGate(&r)
+		s.addGateSteps(&r)
 	} else {
 		r.checkAtPlanning(s.mayBoot, n.outage.CheckNotInUse, canReturn)
 	}
 	if s.state.NoBSS { // the node is off
-		r.do(s.powerOffStep(mayTurnOff))
-		r.do(n.restart.PowerOnStep(s.mayBoot))
-		r.do(n.restart.WaitSteps()...)
-		s.returnToService(&r)
+		r.addSteps(s.powerOffStep(mayTurnOff))
+		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
+		r.addSteps(n.restart.WaitSteps()...)
+		s.addReturnSteps(&r)
 		return r
 	}
 
 	if s.runsWipedSystem { // a canceled rebuild has undone the overlay reset
-		r.do(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
+		r.addSteps(s.storage.resetOverlaySteps(s.storage.ceph.CheckStillWiped)...)
 	}
 	if n.state.Backup != "" {
-		r.do(n.backupBeforeErasing)
+		r.addSteps(n.backupBeforeErasing)
 		mayTurnOff = step.All(mayTurnOff, step.EndDryRun, n.files.CheckSaved)
 	}
-	r.do(n.bmc.NetworkBootStep(canReturn))
-	r.do(s.powerOffStep(canReturn, mayTurnOff))
-	r.do(n.restart.NetworkPowerOnStep(s.mayBoot))
-	r.do(n.restart.BootScriptStep())
-	r.do(n.restart.WaitSteps()...)
+	r.addSteps(n.bmc.NetworkBootStep(canReturn))
+	r.addSteps(s.powerOffStep(canReturn, mayTurnOff))
+	r.addSteps(n.restart.NetworkPowerOnStep(s.mayBoot))
+	r.addSteps(n.restart.BootScriptStep())
+	r.addSteps(n.restart.WaitSteps()...)
 	if s.role == lifecycle.Master {
-		r.do(n.outage.MemberStep())
+		r.addSteps(n.outage.MemberStep())
 	}
 
-	s.returnToService(&r)
+	s.addReturnSteps(&r)
 
 	if s.state.Armed {
-		r.atEnd(skipUnlessTurnedOn(n.params.DisarmStep("final-disarm")))
+		r.addFinally(skipUnlessTurnedOn(n.params.DisarmStep("final-disarm")))
 	}
-	r.atEnd(n.restart.HostKeyAtEndSteps()...)
+	r.addFinally(n.restart.HostKeyAtEndSteps()...)
 	if s.mayResetOverlays {
-		r.atEnd(skipUnlessTurnedOn(n.params.KeepOverlayStep("final-overlay-keep")))
+		r.addFinally(skipUnlessTurnedOn(n.params.KeepOverlayStep("final-overlay-keep")))
 	}
 	if isRunning {
-		s.unlockAtEnd(&r)
+		s.addFinalUnlock(&r)
 	}
 	return r
 }
 
 // addReturnSteps finishes the work of a failed reboot, which has drained the node and left it off.
-func (s restarter) returnToService(r *runbook) {
+func (s restartRunbooks) addReturnSteps(r *runbook) {
 	if !s.followsFailure {
 		return
 	}
-	r.do(s.node.outage.IsBackStep())
+	r.addSteps(s.node.outage.IsBackStep())
 	if s.role != lifecycle.Storage {
-		r.do(s.node.kube.UncordonLeftStep())
+		r.addSteps(s.node.kube.UncordonLeftStep())
 	}
 }
 
-func (s restarter) powerOn() (r runbook) {
+func (s restartRunbooks) planPowerOn() (r runbook) {
 	r.checkAtPlanning(s.mayBoot, s.node.bmc.CheckPermitted)
-	r.do(s.node.restart.PowerOnStep(s.mayBoot))
+	r.addSteps(s.node.restart.PowerOnStep(s.mayBoot))
 	return r
 }
 
-func (s restarter) powerOff() (r runbook) {
+func (s restartRunbooks) planPowerOff() (r runbook) {
 	n := s.node
 	if s.force != "" || s.state.Off {
 		r.checkAtPlanning(n.bmc.CheckPermitted)
-		r.do(s.powerOffStep(n.bmc.CheckPermitted, s.checkWasOn))
+		r.addSteps(s.powerOffStep(n.bmc.CheckPermitted, s.checkWasOn))
 		return r
 	}
 	r.checkAtPlanning(n.outage.MayGoDown, n.bmc.CheckPermitted) // refuse temporary blockers too: the operator expects an immediate answer
-	s.passGate(&r)
-	r.do(s.powerOffStep(n.bmc.CheckPermitted, n.outage.Recheck))
-	s.unlockAtEnd(&r)
+	s.addGateSteps(&r)
+	r.addSteps(s.powerOffStep(n.bmc.CheckPermitted, n.outage.Recheck))
+	s.addFinalUnlock(&r)
 	return r
 }
 
-func (s restarter) powerCycle() (r runbook) {
+func (s restartRunbooks) planPowerCycle() (r runbook) {
 	n, isGated := s.node, s.force == "" && !s.state.Off
 	if isGated {
-		r.checkAtPlanning(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckPermitted, n.returns.CanBoot)
-		s.passGate(&r)
-		r.do(s.powerOffStep(n.bmc.CheckPermitted, n.returns.CanBoot, s.mayBoot, n.outage.Recheck))
+		r.checkAtPlanning(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckPermitted, n.returnGate.CanBoot)
+		s.addGateSteps(&r)
+		r.addSteps(s.powerOffStep(n.bmc.CheckPermitted, n.returnGate.CanBoot, s.mayBoot, n.outage.Recheck))
 	} else {
 		r.checkAtPlanning(s.mayBoot, n.bmc.CheckPermitted)
-		r.do(s.powerOffStep(n.bmc.CheckPermitted, s.mayBoot, s.checkWasOn))
+		r.addSteps(s.powerOffStep(n.bmc.CheckPermitted, s.mayBoot, s.checkWasOn))
 	}
-	r.do(n.restart.PowerOnStep(s.mayBoot))
+	r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 
-	r.atEnd(n.restart.PowerOnAtEndStep(n.params.CheckKeepsSystem))
+	r.addFinally(n.restart.PowerOnAtEndStep(n.params.CheckKeepsSystem))
 	if isGated {
-		s.unlockAtEnd(&r)
+		s.addFinalUnlock(&r)
 	}
 	return r
 }
 
 // outageGate returns the gates for addOutOfServiceSteps. A storage node has no pods to drain.
-func (s restarter) outage() gate.Outage {
+func (s restartRunbooks) outageGate() gate.Outage {
 	if s.role == lifecycle.Storage {
 		return s.node.outage
 	}
@@ -247,11 +247,11 @@ func (s restarter) outage() gate.Outage {
 }
 
 // addOutOfServiceSteps adds the steps that take the node out of service.
-func (s restarter) takeOut(r *runbook, canReturn step.Check) {
-	n, outage := s.node, s.outage()
-	r.do(outage.CanSpareStep())
+func (s restartRunbooks) addOutOfServiceSteps(r *runbook, canReturn step.Check) {
+	n, outage := s.node, s.outageGate()
+	r.addSteps(outage.CanSpareStep())
 	if s.role != lifecycle.Worker {
-		r.do(outage.LockStep())
+		r.addSteps(outage.LockStep())
 	}
 	if s.role != lifecycle.Storage {
 		drain := n.drain.Step()
@@ -260,36 +260,36 @@ func (s restarter) takeOut(r *runbook, canReturn step.Check) {
 			drain.Done = nil // the Finally steps, which undo the cordon, run only after a step with an effect
 		}
 		r.checkAtPlanning(outage.CouldEvict)
-		r.do(drain)
+		r.addSteps(drain)
 	}
 	r.checkAtPlanning(outage.CouldGoDown, canReturn)
-	r.do(outage.MayGoDownStep(canReturn, n.params.CheckKeepsSystem))
+	r.addSteps(outage.MayGoDownStep(canReturn, n.params.CheckKeepsSystem))
 }
 
 // addFinalUncordonAndUnlock adds the Finally steps that undo addOutOfServiceSteps.
-func (s restarter) putBackAtEnd(r *runbook) {
+func (s restartRunbooks) addFinalUncordonAndUnlock(r *runbook) {
 	if s.role != lifecycle.Storage {
-		r.atEnd(s.outage().UncordonStep(s.node.kube.LeftBy))
+		r.addFinally(s.outageGate().UncordonStep(s.node.kube.LeftBy))
 	}
-	s.unlockAtEnd(r)
+	s.addFinalUnlock(r)
 }
 
 // addGateSteps adds the wait until the node may go down, without a drain.
-func (s restarter) passGate(r *runbook) {
-	r.do(s.node.outage.MayGoDownStep())
+func (s restartRunbooks) addGateSteps(r *runbook) {
+	r.addSteps(s.node.outage.MayGoDownStep())
 	if s.role != lifecycle.Worker {
-		r.do(s.node.outage.LockStep())
+		r.addSteps(s.node.outage.LockStep())
 	}
 }
 
-func (s restarter) unlockAtEnd(r *runbook) {
+func (s restartRunbooks) addFinalUnlock(r *runbook) {
 	if s.role != lifecycle.Worker {
-		r.atEnd(s.node.outage.UnlockStep())
+		r.addFinally(s.node.outage.UnlockStep())
 	}
 }
 
 // powerOffStep shuts the system down cleanly, unless the power-off is forced, or the node is wiped or armed.
-func (s restarter) powerOffStep(before ...step.Check) lifecycle.Step {
+func (s restartRunbooks) powerOffStep(before ...step.Check) lifecycle.Step {
 	if s.force == "" && !s.state.Wiped && !s.state.Armed {
 		return s.node.restart.ShutdownStep(before...)
 	}
@@ -301,21 +301,21 @@ func (s restarter) powerOffStep(before ...step.Check) lifecycle.Step {
 }
 
 // checkWasOn refuses to turn off a node that was off at planning and has been turned on since, because such a plan has no gate.
-func (s restarter) checkWasOn(context.Context) error {
+func (s restartRunbooks) checkWasOn(context.Context) error {
 	if s.state.Off {
 		return lifecycle.Precondition.Errorf("the node was off at planning, and is on now; make a new plan")
 	}
 	return nil
 }
 
-func (s restarter) checkNoDiskAdded(ctx context.Context) error {
+func (s restartRunbooks) checkNoDiskAdded(ctx context.Context) error {
 	if !s.runsWipedSystem {
 		return nil
 	}
 	return s.node.disks.CheckNoneAdded(ctx)
 }
 
-func (s restarter) checkCordoned(ctx context.Context) error {
+func (s restartRunbooks) checkCordoned(ctx context.Context) error {
 	if s.role == lifecycle.Storage {
 		return nil
 	}

@@ -60,7 +60,7 @@ func TestRebootOfOneOfTwoMastersIsRefused(t *testing.T) {
 }
 
 func TestRebootCutsPowerAfterTheDeadline(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.Machine(node).IgnoreShutdown()
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
 		calls := slices.DeleteFunc(w.Calls(), func(c fakes.Call) bool { return c.Op != fakes.PowerSet })
@@ -72,7 +72,7 @@ func TestRebootCutsPowerAfterTheDeadline(t *testing.T) {
 
 // The node has booted once since planning, so its boot ID differs from the plan's anyway.
 func TestIgnoredRebootCommandIsNoSuccess(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
 		s := plainSite(w)
 		run := stopVerbAfter(t, "safe-to-stop", ncn.Reboot, s.Host(node))
 		w.Machine(node).Reboot()
@@ -85,7 +85,7 @@ func TestIgnoredRebootCommandIsNoSuccess(t *testing.T) {
 
 func TestCanceledRebootReturnsTheNode(t *testing.T) {
 	for _, step := range []string{"drain", "power-off", "power-on"} {
-		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			_, err := cancelVerbAfter(t, w, step, ncn.OpReboot, s.Host(node))
 			require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
 			require.NoError(t, ncn.IsBack(t.Context(), s.Host(node)))
@@ -95,7 +95,7 @@ func TestCanceledRebootReturnsTheNode(t *testing.T) {
 }
 
 func TestRebootKeepsTheCordonOfADrain(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
 		require.True(t, isCordoned(w, node))
@@ -107,7 +107,7 @@ func TestKilledRebootBootsOnce(t *testing.T) {
 	for _, newSite := range []func(*fakes.Cluster) *ncn.Site{plainSite, (*fakes.Cluster).Site} {
 		for point, killed := 2, true; killed && !t.Failed(); point++ {
 			killed = false
-			onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+			forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
 				ctx, kill := context.WithCancel(t.Context())
 				defer kill()
 				var changes atomic.Int64
@@ -122,7 +122,7 @@ func TestKilledRebootBootsOnce(t *testing.T) {
 				p, err := s.Host(node).Plan(ctx, ncn.OpReboot)
 				require.NoError(t, err)
 				boots[w.Machine(node).BootID()] = true
-				lowest(w, func() int { boots[w.Machine(node).BootID()] = true; return 0 }, func() {
+				measureMinimum(w, func() int { boots[w.Machine(node).BootID()] = true; return 0 }, func() {
 					if err = s.Run(ctx, p); lifecycle.StateOf(err) == lifecycle.Open {
 						killed = true
 						time.Sleep(time.Duration(point%2) * 10 * time.Minute)
@@ -137,13 +137,13 @@ func TestKilledRebootBootsOnce(t *testing.T) {
 	}
 }
 
-// fromInstaller plays a node on the boot that the installer began (docs-csm, background/ncn_kernel.md).
-type fromInstaller struct {
+// installerBootRunner simulates a node on the boot that the installer started (docs-csm, background/ncn_kernel.md).
+type installerBootRunner struct {
 	lifecycle.Runner
 	boot string
 }
 
-func (r fromInstaller) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
+func (r installerBootRunner) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 	out, err := r.Runner.Run(ctx, n, c)
 	if bytes.Contains(out.Stdout, []byte(r.boot)) {
 		out.Stdout = regexp.MustCompile(`metal\.server=\S+`).ReplaceAll(out.Stdout, []byte("metal.server=http://pit/"+n.Name))
@@ -152,15 +152,15 @@ func (r fromInstaller) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Co
 }
 
 func TestFirstRebootAfterTheInstallation(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		s.Exec = fromInstaller{s.Exec, w.Machine(node).BootID()}
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		s.Exec = installerBootRunner{s.Exec, w.Machine(node).BootID()}
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)))
 	}, aWorker)
 }
 
 // An interrupted ncn-rebuild-common.sh of CSM leaves the parameter.
 func TestRebootDoesNotResetTheOverlay(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine(node).XName(), func(e *bss.Entry) error {
 			p := bss.ParseParams(e.Params)
 			err := p.Set("rd.live.overlay.reset", "1")
@@ -178,7 +178,7 @@ func TestRebootDoesNotResetTheOverlay(t *testing.T) {
 
 // Kubespray runs etcd as a systemd unit, so Kubernetes shows no fault.
 func TestPlainSiteSeesAStoppedEtcd(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
 		w.Machine(node).SetService("etcd.service", false)
 		s := plainSite(w)
 		require.ErrorIs(t, ncn.IsBack(t.Context(), s.Host(node)), lifecycle.Precondition)
@@ -187,20 +187,20 @@ func TestPlainSiteSeesAStoppedEtcd(t *testing.T) {
 }
 
 func TestRebootRefusesAFailedConfiguration(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.SetComponent(w.Machine(node).XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x"})
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Precondition)
 		require.Empty(t, w.Calls())
 	}, aMaster)
 }
 
-// bssBehind answers only while a machine is up.
-type bssBehind struct {
+// nodeHostedBSS answers only while a machine is up.
+type nodeHostedBSS struct {
 	bss.API
 	m *fakes.Machine
 }
 
-func (b bssBehind) Get(ctx context.Context, host string) (bss.Entry, error) {
+func (b nodeHostedBSS) Get(ctx context.Context, host string) (bss.Entry, error) {
 	if !b.m.Up() {
 		return bss.Entry{}, lifecycle.Unavailable
 	}
@@ -208,8 +208,8 @@ func (b bssBehind) Get(ctx context.Context, host string) (bss.Entry, error) {
 }
 
 func TestRebootTurnsTheNodeOnWithoutBSS(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		s.BSS = bssBehind{s.BSS, w.Machine(node)}
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		s.BSS = nodeHostedBSS{s.BSS, w.Machine(node)}
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
 		time.Sleep(time.Hour)
 		require.True(t, w.Machine(node).Up())
@@ -217,7 +217,7 @@ func TestRebootTurnsTheNodeOnWithoutBSS(t *testing.T) {
 }
 
 func TestRebootRefusesANewLiveDir(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine(node).XName(), func(e *bss.Entry) error {
 			p := bss.ParseParams(e.Params)
 			err := p.Set("rd.live.dir", "1.6.0")
@@ -239,7 +239,7 @@ func TestRebootRefusesThisMachineUnderItsFullName(t *testing.T) {
 
 func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
 	for _, canceled := range []bool{true, false} {
-		onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			ctx, kill := context.WithCancel(t.Context())
 			defer kill()
 			w.OnCall(nil, func(c fakes.Call) error {
@@ -265,7 +265,7 @@ func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
 }
 
 func TestRebootPlannedWhileOffRefusesARunningNode(t *testing.T) {
-	onEach(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		turnOff(t, w, node)
 		p, err := s.Host(node).Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)
@@ -276,7 +276,7 @@ func TestRebootPlannedWhileOffRefusesARunningNode(t *testing.T) {
 }
 
 func TestRestartsRefuseTheKernelOfAnotherImage(t *testing.T) {
-	onEach(t, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) {
+	forEachNode(t, func(t *testing.T, _ *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, ncn.SetBootParameters(t.Context(), s.Host(node), ncn.Image("ncn-images/k8s", "0.1.110")))
 		for _, verb := range []verb{ncn.Maintain, ncn.PowerCycle} {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)

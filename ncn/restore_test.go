@@ -38,7 +38,7 @@ func TestRestoreMendsEverything(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Storage: 1})
 				host, m := w.Site().Host("ncn-s001"), w.Machine("ncn-s001")
-				plant(t, m, files{"etc/ceph/ceph.conf": "[global]\n", osd[1:] + "/keyring": "k", osd[1:] + "/block": "-> /dev/ceph/osd"})
+				writeNodeFiles(t, m, fileContents{"etc/ceph/ceph.conf": "[global]\n", osd[1:] + "/keyring": "k", osd[1:] + "/block": "-> /dev/ceph/osd"})
 				require.NoError(t, m.Put(osd, fakes.File{Mode: fs.ModeDir | 0o750, UID: 167, GID: 167, ModTime: time.Now()}))
 				require.NoError(t, ncn.Backup(t.Context(), host))
 				m.SetService("ceph.target", false)
@@ -68,7 +68,7 @@ func TestRestoreTellsWhatItChanges(t *testing.T) {
 				told = append(told, e.Detail)
 			}
 		}
-		plant(t, m, files{"root/.ssh/a": "a", "root/.ssh/b": "b", "root/.ssh/c": "c", "root/.ssh/d": "-> a"})
+		writeNodeFiles(t, m, fileContents{"root/.ssh/a": "a", "root/.ssh/b": "b", "root/.ssh/c": "c", "root/.ssh/d": "-> a"})
 		require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w001")))
 		require.Empty(t, told)
@@ -84,7 +84,7 @@ func TestRestoreKeepsDirectories(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		host, m := w.Site().Host("ncn-w001"), w.Machine("ncn-w001")
-		plant(t, m, files{"root/.ssh/a": "a", "root/.ssh/config": "old", "root/.ssh/link": "-> a"})
+		writeNodeFiles(t, m, fileContents{"root/.ssh/a": "a", "root/.ssh/config": "old", "root/.ssh/link": "-> a"})
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, m.WriteFile("/root/.ssh/a", fakes.File{Data: []byte("other"), Mode: 0o600}))
 		for _, name := range []string{"/root/.ssh/config", "/root/.ssh/link"} {

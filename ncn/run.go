@@ -25,7 +25,7 @@ func (s *Site) Resume(ctx context.Context, run string, opts ...Option) error {
 	o := newOptions(opts)
 	runOptions := append(s.runOptions(), o.run...)
 	o.run = nil
-	return job.ResumePlan(ctx, run, s.replanner(o), runOptions...)
+	return job.ResumePlan(ctx, run, s.newResumePlanner(o), runOptions...)
 }
 
 // runOptions returns the options for every run of the site.
@@ -40,35 +40,35 @@ func (h Host) Plan(ctx context.Context, op Op, opts ...Option) (*lifecycle.Plan,
 	o := newOptions(opts)
 	if len(o.run) > 0 {
 		err := lifecycle.Invalid.Errorf("planning starts no run; give the options of RunWith to Site.Run")
-		return nil, refused(err, "ncn.Plan", h.Name)
+		return nil, wrapRefusal(err, "ncn.Plan", h.Name)
 	}
-	p, err := h.plan(ctx, op, o)
-	return p, refused(err, "ncn.Plan", h.Name)
+	p, err := h.planOp(ctx, op, o)
+	return p, wrapRefusal(err, "ncn.Plan", h.Name)
 }
 
-func (h Host) plan(ctx context.Context, op Op, o options) (*lifecycle.Plan, error) {
+func (h Host) planOp(ctx context.Context, op Op, o options) (*lifecycle.Plan, error) {
 	if op == OpUpgrade {
 		return nil, lifecycle.Invalid.Errorf("an upgrade has several plans; use Site.Plan")
 	}
 	o.spec.Op, o.spec.Hosts = op, []string{h.Name}
-	if err := cmp.Or(h.checkSite(), o.spec.Check(), o.hooks.checkFit(op)); err != nil {
+	if err := cmp.Or(h.checkSite(), o.spec.Check(), o.hooks.checkUsable(op)); err != nil {
 		return nil, err
 	}
-	return newPlanner(h.site, o.spec, o.hooks).plan(ctx, h.Name, h.site.newID())
+	return newPlanner(h.site, o.spec, o.hooks).buildPlan(ctx, h.Name, h.site.newID())
 }
 
 // runOp plans an operation, and runs the plan. verb is the name of the calling function, for errors.
-func (h Host) run(ctx context.Context, verb string, op Op, opts []Option) error {
+func (h Host) runOp(ctx context.Context, verb string, op Op, opts []Option) error {
 	o := newOptions(opts)
-	p, err := h.plan(ctx, op, o)
+	p, err := h.planOp(ctx, op, o)
 	if err != nil {
-		return refused(err, verb, h.Name)
+		return wrapRefusal(err, verb, h.Name)
 	}
 	return lifecycle.Wrap(h.site.Run(ctx, p, o.run...), verb, p.Target)
 }
 
 // wrapRefusal marks an error as a refusal: it occurred before any change.
-func refused(err error, op, host string) error {
+func wrapRefusal(err error, op, host string) error {
 	if err == nil {
 		return nil
 	}

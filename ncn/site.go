@@ -132,7 +132,7 @@ func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 // In a step, Exec first calls [lifecycle.CheckLease], unless the command has Reads.
 func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	const op = "ncn.Exec"
-	node, err := h.resolve(ctx)
+	node, err := h.resolveNode(ctx)
 	if err == nil && !cmd.Reads {
 		err = lifecycle.CheckLease(ctx)
 	}
@@ -151,7 +151,7 @@ func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 	for _, node := range nodes {
 		hosts = append(hosts, s.Host(node.Name))
 	}
-	return hosts, refused(err, "ncn.Hosts", "")
+	return hosts, wrapRefusal(err, "ncn.Hosts", "")
 }
 
 // checkHostNames refuses an empty selection (I10).
@@ -170,13 +170,13 @@ func checkHostNames(names []string) error {
 }
 
 func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node, error) {
-	if err := cmp.Or(s.need(viaInventory), checkHostNames(names)); err != nil {
+	if err := cmp.Or(s.requireTransports(viaInventory), checkHostNames(names)); err != nil {
 		return nil, err
 	}
 	var nodes []lifecycle.Node
 	givenAs := map[string]string{}
 	for _, name := range names {
-		node, err := s.node(ctx, name)
+		node, err := s.findNode(ctx, name)
 		if err != nil {
 			return nil, err
 		}
@@ -192,7 +192,7 @@ func (h Host) checkSite() error {
 	if h.site == nil {
 		return lifecycle.Invalid.Errorf("the host belongs to no site; take it from Site.Host")
 	}
-	return h.site.need(viaInventory)
+	return h.site.requireTransports(viaInventory)
 }
 
 // Names of the fields of Site that an operation may need.
@@ -211,7 +211,7 @@ const (
 )
 
 // requireTransports returns Invalid if one of these fields of the site is nil, and names all missing ones.
-func (s *Site) need(fields ...string) error {
+func (s *Site) requireTransports(fields ...string) error {
 	if s == nil {
 		return lifecycle.Invalid.Errorf("the site is nil")
 	}
@@ -232,7 +232,7 @@ func (s *Site) need(fields ...string) error {
 }
 
 // findNode returns the node with a name or alias. Callers then use only the inventory's name, for the lock, the backup and the Node in Kubernetes.
-func (s *Site) node(ctx context.Context, name string) (lifecycle.Node, error) {
+func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error) {
 	if err := lifecycle.CheckName(name); err != nil {
 		return lifecycle.Node{}, err
 	}
@@ -243,16 +243,16 @@ func (s *Site) node(ctx context.Context, name string) (lifecycle.Node, error) {
 // Out returns the masters and workers that are cordoned, not ready or not in Kubernetes, for the Out of a [rollout.Rollout].
 func (s *Site) Out(ctx context.Context) ([]lifecycle.Outage, error) {
 	const op = "ncn.Out"
-	if err := s.need(viaInventory, viaKube); err != nil {
+	if err := s.requireTransports(viaInventory, viaKube); err != nil {
 		return nil, lifecycle.Wrap(err, op, "")
 	}
-	out, err := s.out(ctx)
+	out, err := s.listOutages(ctx)
 	return out, lifecycle.Wrap(err, op, "")
 }
 
 const notInKubernetes = "not in Kubernetes"
 
-func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
+func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	all, err := s.Inventory.Nodes(ctx)
 	if err != nil {
 		return nil, err
@@ -278,11 +278,11 @@ func (s *Site) out(ctx context.Context) ([]lifecycle.Outage, error) {
 func (s *Site) OutFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 	out, err := s.Out(ctx)
 	for i, o := range out {
-		ended := opOfKind(s.endedKind(ctx, o.By))
+		ended := opOfKind(s.kindOfEndedRun(ctx, o.By))
 		if ended != "" && s.hasUnknownOutcome(ctx, o.By) { // its action may still be running
 			continue
 		}
-		if ended.restartsInPlace() && op.returnsNode() || ended == OpRebuild && op.Rebuilds() {
+		if ended.restartsInPlace() && op.returnsNodeToService() || ended == OpRebuild && op.Rebuilds() {
 			out[i].By, out[i].Why = "", fmt.Sprintf("%s by run %s, which has ended", o.Why, o.By)
 		}
 	}
@@ -293,7 +293,7 @@ func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.Settle, 0), 5*ti
 
 func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.Poll, 0), step.DefaultPoll) }
 
-func (s *Site) now() time.Time {
+func (s *Site) currentTime() time.Time {
 	if s.Now != nil {
 		return s.Now().UTC()
 	}
@@ -304,22 +304,22 @@ func (s *Site) newID() string {
 	if s.NewID != nil {
 		return s.NewID()
 	}
-	return randid.New(s.now())
+	return randid.New(s.currentTime())
 }
 
 // newFencedSite returns a copy of the site whose transports check the run's lease before each write (I6). A field that holds a nil pointer becomes nil.
-func fenced(s *Site) *Site {
+func newFencedSite(s *Site) *Site {
 	f := *s
-	f.Exec, f.CFS, f.IMS = wrap(f.Exec, nil), wrap(f.CFS, nil), wrap(f.IMS, nil)
-	f.Checks, f.Credentials = wrap(f.Checks, nil), wrap(f.Credentials, nil)
-	f.BSS, f.Power, f.Backups = wrap(f.BSS, fence.BSS), wrap(f.Power, fence.Power), wrap(f.Backups, fence.Store)
-	f.Kube, f.Etcd, f.CPS = wrap(f.Kube, fence.Kube), wrap(f.Etcd, fence.Etcd), wrap(f.CPS, fence.CPS)
+	f.Exec, f.CFS, f.IMS = wrapTransport(f.Exec, nil), wrapTransport(f.CFS, nil), wrapTransport(f.IMS, nil)
+	f.Checks, f.Credentials = wrapTransport(f.Checks, nil), wrapTransport(f.Credentials, nil)
+	f.BSS, f.Power, f.Backups = wrapTransport(f.BSS, fence.BSS), wrapTransport(f.Power, fence.Power), wrapTransport(f.Backups, fence.Store)
+	f.Kube, f.Etcd, f.CPS = wrapTransport(f.Kube, fence.Kube), wrapTransport(f.Etcd, fence.Etcd), wrapTransport(f.CPS, fence.CPS)
 	f.Settle = max(f.Settle, 0)
 	return &f
 }
 
 // wrapTransport returns nil for a missing transport. Otherwise it applies wrapper, which may be nil.
-func wrap[T any](transport T, wrapper func(T) T) (wrapped T) {
+func wrapTransport[T any](transport T, wrapper func(T) T) (wrapped T) {
 	switch {
 	case isNil(transport):
 		return wrapped
@@ -329,11 +329,11 @@ func wrap[T any](transport T, wrapper func(T) T) (wrapped T) {
 	return wrapper(transport)
 }
 
-func (s *Site) machine(node lifecycle.Node) machine.Machine {
-	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.Poll, 0), Timeouts: s.Timeouts.ofSteps()}
+func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
+	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.Poll, 0), Timeouts: s.Timeouts.stepTimeouts()}
 }
 
-func (s *Site) ceph() ceph.Client {
+func (s *Site) newCephClient() ceph.Client {
 	return ceph.Client{Inventory: s.Inventory, Exec: s.Exec, AcceptsWarnings: s.isWaived(waiveCephHealth)}
 }
 

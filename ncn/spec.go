@@ -89,7 +89,7 @@ func (s Spec) Check() error {
 			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", s.Op, name)
 		}
 	}
-	return cmp.Or(checkHostNames(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.check(), s.Waive.check(),
+	return cmp.Or(checkHostNames(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.validate(), s.Waive.validate(),
 		s.checkPolicy())
 }
 
@@ -139,7 +139,7 @@ func (s Spec) checkValues() error {
 func checkPaths(paths []string) error {
 	for _, p := range paths {
 		if clean := path.Join(".", strings.TrimLeft(p, "/")); clean == "." || !fs.ValidPath(clean) {
-			return lifecycle.Invalid.Errorf("%q is no file or directory of the node; name paths beneath /", clean)
+			return lifecycle.Invalid.Errorf("invalid backup path %q; name a file or directory beneath /", clean)
 		}
 	}
 	return nil

@@ -20,7 +20,7 @@ import (
 )
 
 func TestPlanNeverExecutes(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		planned := 0
 		for _, op := range ncn.Ops() {
 			for _, host := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
@@ -76,7 +76,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		}
 	}
 
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site, ctx := w.Site(), t.Context()
 		worker, run := site.Host("ncn-w001"), ncn.RunWith(lifecycle.WithActor("ops"))
 		reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker.Name}}
@@ -91,7 +91,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 			"RunWith in Site.Plan":    second(site.Plan(ctx, reboot, run)),
 			"Role in Site.Plan":       second(site.Plan(ctx, reboot, ncn.Master)),
 			"Policy in Site.Plan":     second(site.Plan(ctx, later)),
-			"RunWith in Kind":         jobsOf(site, run).Run(ctx, reboot),
+			"RunWith in Kind":         newJobService(site, run).Run(ctx, reboot),
 			"Image in Planner":        second(ncn.Planner(site, newImages[0])(ctx, "ncn.reboot", []byte("{}"), []byte("{}"))),
 			"Image in MayGoDown":      ncn.MayGoDown(ctx, worker, newImages[0]),
 			"Image in PredictDrain":   second(ncn.PredictDrain(ctx, worker, newImages[0])),
@@ -101,14 +101,14 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		}
 		require.Empty(t, w.Calls())
 
-		require.NoError(t, jobsOf(site).Run(ctx, later))
+		require.NoError(t, newJobService(site).Run(ctx, later))
 		require.True(t, time.Now().After(later.Policy.NotBefore))
 	})
 }
 
 // A verb and a job of the same request give their runs the same arguments.
 func TestWrappedVerbKeepsItsOptions(t *testing.T) {
-	inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site, data := w.Site(), map[string]any{"version": json.Number("1.10"), "mtu": 1376}
 		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, newImages[0], ncn.GlobalData(data))
 		require.NoError(t, err)
@@ -117,8 +117,8 @@ func TestWrappedVerbKeepsItsOptions(t *testing.T) {
 		decoder.UseNumber()
 		require.NoError(t, decoder.Decode(&spec))
 
-		require.NoError(t, jobsOf(site).Run(t.Context(), spec, job.WithID("job")))
-		require.Equal(t, "ncn-images/k8s/0.1.110", booted(t, w, "ncn-w001"))
+		require.NoError(t, newJobService(site).Run(t.Context(), spec, job.WithID("job")))
+		require.Equal(t, "ncn-images/k8s/0.1.110", bootedImage(t, w, "ncn-w001"))
 		records, err := w.Journal().Records(t.Context(), rollout.RunID("job", "ncn-w001"))
 		require.NoError(t, err)
 		require.Equal(t, string(p.Args), string(records[0].Plan.Args))

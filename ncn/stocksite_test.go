@@ -28,7 +28,7 @@ func hasUpgradedControlPlane(w *fakes.Cluster) bool {
 }
 
 func TestUpgradeWithAnImageForEachRole(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		addRoleImages(w)
 		w.AddConfiguration("management")
 		w.AddConfiguration("minimal-management")
@@ -55,7 +55,7 @@ func TestUpgradeWithAnImageForEachRole(t *testing.T) {
 }
 
 func TestPostUpgradeWaitsForTheWorkersImageOfTheSameVersion(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		addRoleImages(w)
 		masters, workers := []string{"ncn-m001", "ncn-m002", "ncn-m003"}, []string{"ncn-w001", "ncn-w002", "ncn-w003"}
 		require.NoError(t, ncn.Upgrade(t.Context(), s, masters, ncn.Image("boot-images", masterImageID)))
@@ -85,7 +85,7 @@ func TestUpgradeRefusesImagesThatDoNotFitItsRoles(t *testing.T) {
 		"no master":            {[]string{"ncn-w002"}, []ncn.Option{master, worker}, lifecycle.Invalid},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+			runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 				addRoleImages(w)
 				require.ErrorIs(t, ncn.Upgrade(t.Context(), s, c.hosts, c.options...), c.want)
 				require.Empty(t, w.Calls())
@@ -95,7 +95,7 @@ func TestUpgradeRefusesImagesThatDoNotFitItsRoles(t *testing.T) {
 }
 
 func TestCordonOfAnotherNodeFailsNoRebuild(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.Kubernetes().Cordon("ncn-w003", "alice")
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-m002"), ncn.Master))
 
@@ -108,7 +108,7 @@ func TestCordonOfAnotherNodeFailsNoRebuild(t *testing.T) {
 }
 
 func TestCordonedNodePassesItsOwnValidation(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		s.Timeouts.Validation = time.Minute
 		require.NoError(t, ncn.Drain(t.Context(), s.Host("ncn-w002")))
 		require.NoError(t, ncn.Validate(t.Context(), s.Host("ncn-w002")))
@@ -121,7 +121,7 @@ func TestCordonedNodePassesItsOwnValidation(t *testing.T) {
 }
 
 func TestDVSServersNeedNoPodAtASiteWithoutCPS(t *testing.T) {
-	onRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
+	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
 		w.RemoveCPS()
 		require.NoError(t, ncn.CheckPrerequisites(t.Context(), s.Host("ncn-w002")))

@@ -19,13 +19,13 @@ func (p *planner) storageProcedure() procedure {
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaChecks},
 			reads:    r.readsToRebuild(r.unlessFinishing(r.readOSDs), r.checkImageFitsWipe),
-			runbook:  rebuildOf(p, p.newStorage, storage.rebuild, storage.rebuildUnreachable, storage.finishRebuild),
+			runbook:  selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild, storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
 		}
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			reads:   r.readsToWipe(r.checkImageFitsWipe),
-			runbook: runbookOf(p.newStorage, storage.wipe),
+			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planWipe),
 		}
 	case OpSetBootParameters:
 		proc := p.commonProcedure(lifecycle.Storage)
@@ -37,16 +37,16 @@ func (p *planner) storageProcedure() procedure {
 		return procedure{
 			needs:   []string{viaExec, viaBSS, viaKube},
 			reads:   []step.Check{r.readDocs},
-			runbook: runbookOf(p.newStorage, storage.postRebuild),
+			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
 		}
 	case OpPostUpgrade:
-		return procedure{needs: []string{viaExec, viaBSS}, runbook: runbookOf(p.newStorage, storage.postUpgrade)}
+		return procedure{needs: []string{viaExec, viaBSS}, runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostUpgrade)}
 	}
 	return procedure{}
 }
 
 // storageRunbooks lists the steps of each operation on a storage node.
-type storage struct {
+type storageRunbooks struct {
 	node      node
 	ceph      ceph.Host
 	firstBoot ceph.FirstBoot
@@ -54,13 +54,13 @@ type storage struct {
 	liveDir   string // rd.live.dir of the new system
 }
 
-func (p *planner) newStorage() storage {
+func (p *planner) newStorageRunbooks() storageRunbooks {
 	f, n := p.facts, p.newNode()
 	n.disks.ErasesTables = strings.HasPrefix(n.restart.Image, boot.OldImages) && !f.Unreachable
-	return storage{
+	return storageRunbooks{
 		node: n,
 		ceph: ceph.Host{
-			Client: p.site.ceph(), Machine: n.machine, Destroyed: f.OSDs, Reinstalls: p.spec.Op == OpRebuild,
+			Client: p.site.newCephClient(), Machine: n.machine, Destroyed: f.OSDs, Reinstalls: p.spec.Op == OpRebuild,
 			LacksFiles: f.LacksFiles,
 		},
 		firstBoot: ceph.FirstBoot{
@@ -73,27 +73,27 @@ func (p *planner) newStorage() storage {
 }
 
 // checkInstallKeepsOSDs refuses to reinstall a node whose next boot might destroy its OSDs.
-func (s storage) mayInstall(ctx context.Context) error {
+func (s storageRunbooks) checkInstallKeepsOSDs(ctx context.Context) error {
 	return step.All(s.firstBoot.CheckKeepsOSDs, s.node.restart.CheckImageGeneration)(ctx)
 }
 
 // checkErasable makes the last checks before the node's own installation is erased.
-func (s storage) isErasable(ctx context.Context) error {
+func (s storageRunbooks) checkErasable(ctx context.Context) error {
 	n := s.node
 	return step.All(step.EndDryRun, s.ceph.CheckStopped, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
 		n.files.CheckSaved, n.outage.Recheck)(ctx)
 }
 
-func (s storage) cephReadyStep() lifecycle.Step {
+func (s storageRunbooks) cephReadyStep() lifecycle.Step {
 	ready := s.node.outage.CanSpareStep()
 	ready.ID, ready.Summary = "ceph-ready", "wait until Ceph is healthy, and can do without "+s.node.machine.Node.Name
-	ready.Help, ready.Before = "Run ceph health detail.", s.mayInstall
+	ready.Help, ready.Before = "Run ceph health detail.", s.checkInstallKeepsOSDs
 	return ready
 }
 
 // resetOverlaySteps make the next boot reinstall the system. An image in ncn-images needs no step: it
 // installs itself on disks without partition tables.
-func (s storage) resetOverlaySteps(before ...step.Check) []lifecycle.Step {
+func (s storageRunbooks) resetOverlaySteps(before ...step.Check) []lifecycle.Step {
 	if s.node.disks.ErasesTables {
 		return nil
 	}
@@ -101,7 +101,7 @@ func (s storage) resetOverlaySteps(before ...step.Check) []lifecycle.Step {
 }
 
 // wipeStep returns the wipe, or a step that only makes the checks if an earlier wipe has left nothing to erase.
-func (s storage) wipeStep(before step.Check) lifecycle.Step {
+func (s storageRunbooks) wipeStep(before step.Check) lifecycle.Step {
 	if w := s.node.disks; s.node.state.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
 		wipe := noOpStep("wipe", "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
 		wipe.Before = before
@@ -110,181 +110,181 @@ func (s storage) wipeStep(before step.Check) lifecycle.Step {
 	return s.node.disks.WipeStep(before)
 }
 
-func (s storage) osds() ceph.Destroyer {
+func (s storageRunbooks) osdDestroyer() ceph.Destroyer {
 	return ceph.Destroyer{Host: s.ceph, Wiper: s.node.disks, IsOff: s.node.bmc.IsOff}
 }
 
-func (s storage) armStep() lifecycle.Step {
-	arm := s.node.armWhileOffStep(s.osds().CheckEmpty, s.node.files.Verify)
+func (s storageRunbooks) armStep() lifecycle.Step {
+	arm := s.node.armWhileOffStep(s.osdDestroyer().CheckEmpty, s.node.files.Verify)
 	arm.Summary = "set metal.no-wipe=0: " + s.node.machine.Node.Name + " destroys " + s.ceph.Destroyed.String() + " at its next boot"
 	return arm
 }
 
-func (s storage) rebuild() (r runbook) {
+func (s storageRunbooks) planRebuild() (r runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	osds := s.osds()
-	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
+	osds := s.osdDestroyer()
+	r.checkAtPlanning(n.outage.CouldGoDown, n.returnGate.CanReinstall)
 
 	// Prepare, and take the node out of Ceph.
-	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
 	if s.firstBoot.CorrectsBSS {
-		r.do(s.firstBoot.KeepOSDsStep())
+		r.addSteps(s.firstBoot.KeepOSDsStep())
 	}
-	r.do(s.cephReadyStep())
-	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
-	r.do(n.outage.LockStep())
+	r.addSteps(s.cephReadyStep())
+	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.outage.LockStep())
 	if destroysOSDs {
-		r.do(osds.DrainStep())
+		r.addSteps(osds.DrainStep())
 	}
-	r.do(s.ceph.StopSteps(n.outage.Recheck)...)
-	r.do(n.backupBeforeErasing)
+	r.addSteps(s.ceph.StopSteps(n.outage.Recheck)...)
+	r.addSteps(n.backupBeforeErasing)
 
 	if destroysOSDs {
 		// The armed boot erases all disks. The node is armed only while it is off.
-		powerOff := n.restart.CutPowerStep(n.returns.CanReinstall, s.mayInstall,
-			osds.CheckUnchanged, osds.CheckEmpty, s.isErasable)
+		powerOff := n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs,
+			osds.CheckUnchanged, osds.CheckEmpty, s.checkErasable)
 		powerOff.Done = osds.IsTurnedOff
-		r.do(n.params.SetStep())
-		r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
-		r.do(powerOff)
-		r.do(s.armStep())
+		r.addSteps(n.params.SetStep())
+		r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+		r.addSteps(powerOff)
+		r.addSteps(s.armStep())
 	} else {
 		// Only the node's own installation is erased. The node is never armed.
-		mayErase := step.All(n.returns.CanReinstall, s.mayInstall, s.isErasable)
-		r.do(n.bmc.CheckStep("bmc-recheck", mayErase))
-		r.do(s.wipeStep(mayErase))
-		r.do(n.params.SetStep())
-		r.do(s.resetOverlaySteps()...)
-		r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
-		r.do(n.restart.CutPowerStep(n.returns.CanReinstall, s.mayInstall, n.disks.CheckNoneAdded, n.outage.Recheck,
+		mayErase := step.All(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkErasable)
+		r.addSteps(n.bmc.CheckStep("bmc-recheck", mayErase))
+		r.addSteps(s.wipeStep(mayErase))
+		r.addSteps(n.params.SetStep())
+		r.addSteps(s.resetOverlaySteps()...)
+		r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+		r.addSteps(n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, n.disks.CheckNoneAdded, n.outage.Recheck,
 			step.EndDryRun, n.files.CheckSaved))
 	}
 
 	// Install the new system.
-	r.do(n.restart.NetworkPowerOnStep(s.mayInstall))
-	r.do(n.restart.BootScriptStep())
-	r.do(n.restart.WaitSteps()...)
-	s.returnToCeph(&r)
-	s.cleanUp(&r)
+	r.addSteps(n.restart.NetworkPowerOnStep(s.checkInstallKeepsOSDs))
+	r.addSteps(n.restart.BootScriptStep())
+	r.addSteps(n.restart.WaitSteps()...)
+	s.addCephReturnSteps(&r)
+	s.addCleanupSteps(&r)
 	return r
 }
 
-// rebuildUnreachable resets the overlay of the system, and leaves the OSDs alone. Only a plan that
+// planRebuildUnreachable resets the overlay of the system, and leaves the OSDs alone. Only a plan that
 // destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
-func (s storage) rebuildUnreachable() (r runbook) {
+func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	mayErase := step.All(n.returns.CanReinstall, s.mayInstall, step.EndDryRun, n.files.CheckSaved)
-	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
+	mayErase := step.All(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, step.EndDryRun, n.files.CheckSaved)
+	r.checkAtPlanning(n.outage.CouldGoDown, n.returnGate.CanReinstall)
 
 	// Take the node out of Ceph.
-	r.do(n.identifyByBMCStep())
+	r.addSteps(n.identifyByBMCStep())
 	if s.firstBoot.CorrectsBSS {
-		r.do(s.firstBoot.KeepOSDsStep())
+		r.addSteps(s.firstBoot.KeepOSDsStep())
 	}
-	r.do(s.cephReadyStep())
-	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
-	r.do(n.outage.LockStep())
+	r.addSteps(s.cephReadyStep())
+	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.outage.LockStep())
 	if destroysOSDs {
-		r.do(s.osds().DrainStep())
+		r.addSteps(s.osdDestroyer().DrainStep())
 	}
-	r.do(s.ceph.NoOutStep())
-	r.do(n.backupBeforeErasing)
-	r.do(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.outage.Recheck))
+	r.addSteps(s.ceph.NoOutStep())
+	r.addSteps(n.backupBeforeErasing)
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.outage.Recheck))
 
 	// Install the new system.
-	r.do(n.params.SetStep())
-	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
+	r.addSteps(n.params.SetStep())
+	r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
 	if destroysOSDs {
-		r.do(s.armStep())
+		r.addSteps(s.armStep())
 	} else {
-		r.do(s.resetOverlaySteps(mayErase, n.bmc.CheckOff)...)
+		r.addSteps(s.resetOverlaySteps(mayErase, n.bmc.CheckOff)...)
 	}
-	r.do(n.restart.NetworkPowerOnStep(mayErase))
-	r.do(n.restart.BootScriptStep())
+	r.addSteps(n.restart.NetworkPowerOnStep(mayErase))
+	r.addSteps(n.restart.BootScriptStep())
 	waits := n.restart.WaitSteps()
 	if !destroysOSDs {
 		waits[0].Help += " If its system disks are new, rebuild it with destroyOSDs: only an armed boot partitions them."
 	}
-	r.do(waits...)
-	s.returnToCeph(&r)
-	s.cleanUp(&r)
+	r.addSteps(waits...)
+	s.addCephReturnSteps(&r)
+	s.addCleanupSteps(&r)
 	return r
 }
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
-func (s storage) finishRebuild() (r runbook) {
-	r.do(s.node.machine.IdentifyStep())
-	s.returnToCeph(&r)
+func (s storageRunbooks) planFinishRebuild() (r runbook) {
+	r.addSteps(s.node.machine.IdentifyStep())
+	s.addCephReturnSteps(&r)
 	return r
 }
 
-func (s storage) returnToCeph(r *runbook) {
+func (s storageRunbooks) addCephReturnSteps(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
-		r.do(n.params.DisarmStep("disarm"))
+		r.addSteps(n.params.DisarmStep("disarm"))
 	}
-	r.do(n.params.KeepOverlayStep("overlay-keep"))
+	r.addSteps(n.params.KeepOverlayStep("overlay-keep"))
 	if isPurged := n.state.Finishes && !n.state.LacksFiles; destroysOSDs && !isPurged {
-		r.do(s.osds().PurgeStep())
+		r.addSteps(s.osdDestroyer().PurgeStep())
 	}
-	r.do(n.files.RestoreSteps()...)
+	r.addSteps(n.files.RestoreSteps()...)
 	if destroysOSDs {
-		r.do(s.osds().ForgetStep())
+		r.addSteps(s.osdDestroyer().ForgetStep())
 	}
-	r.do(s.ceph.ReturnSteps()...)
-	r.do(s.ceph.ServiceSteps()...)
-	r.do(n.docs.Steps()...)
+	r.addSteps(s.ceph.ReturnSteps()...)
+	r.addSteps(s.ceph.ServiceSteps()...)
+	r.addSteps(n.docs.Steps()...)
 	n.addValidation(r)
-	r.do(n.outage.IsBackStep())
-	r.do(n.files.FinishStep())
+	r.addSteps(n.outage.IsBackStep())
+	r.addSteps(n.files.FinishStep())
 }
 
-func (s storage) cleanUp(r *runbook) {
+func (s storageRunbooks) addCleanupSteps(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
-		r.atEnd(n.params.DisarmStep("final-disarm"))
+		r.addFinally(n.params.DisarmStep("final-disarm"))
 	}
-	r.atEnd(n.params.KeepOverlayStep("final-overlay-keep"))
-	r.atEnd(n.restart.HostKeyAtEndSteps()...)
+	r.addFinally(n.params.KeepOverlayStep("final-overlay-keep"))
+	r.addFinally(n.restart.HostKeyAtEndSteps()...)
 	if destroysOSDs {
-		r.atEnd(s.osds().AtEndStep())
+		r.addFinally(s.osdDestroyer().AtEndStep())
 	}
-	r.atEnd(s.ceph.AtEndStep())
-	r.atEnd(n.bmc.AtEndStep())
-	r.atEnd(n.outage.UnlockStep())
+	r.addFinally(s.ceph.AtEndStep())
+	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(n.outage.UnlockStep())
 }
 
-func (s storage) wipe() (r runbook) {
+func (s storageRunbooks) planWipe() (r runbook) {
 	n := s.node
-	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
+	r.checkAtPlanning(n.outage.CouldGoDown, n.returnGate.CanReinstall)
 
-	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	r.do(s.cephReadyStep())
-	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
-	r.do(n.outage.LockStep())
-	r.do(s.ceph.StopSteps(n.outage.Recheck)...)
-	r.do(n.backupBeforeErasing)
-	r.do(s.wipeStep(step.All(n.returns.CanReinstall, s.mayInstall, s.isErasable)))
-	r.do(s.resetOverlaySteps()...)
+	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.addSteps(s.cephReadyStep())
+	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.outage.LockStep())
+	r.addSteps(s.ceph.StopSteps(n.outage.Recheck)...)
+	r.addSteps(n.backupBeforeErasing)
+	r.addSteps(s.wipeStep(step.All(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkErasable)))
+	r.addSteps(s.resetOverlaySteps()...)
 
-	r.atEnd(s.ceph.AfterWipeStep())
-	r.atEnd(n.bmc.AtEndStep())
-	r.atEnd(n.outage.UnlockStep())
+	r.addFinally(s.ceph.AfterWipeStep())
+	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(n.outage.UnlockStep())
 	return r
 }
 
-func (s storage) postRebuild() runbook {
-	r := s.node.postRebuild()
-	r.do(s.ceph.ReturnSteps()...)
-	r.do(s.ceph.ServiceSteps()...)
-	r.do(s.node.outage.IsBackStep())
-	r.do(s.node.files.FinishStep())
+func (s storageRunbooks) planPostRebuild() runbook {
+	r := s.node.planPostRebuild()
+	r.addSteps(s.ceph.ReturnSteps()...)
+	r.addSteps(s.ceph.ServiceSteps()...)
+	r.addSteps(s.node.outage.IsBackStep())
+	r.addSteps(s.node.files.FinishStep())
 	return r
 }
 
-func (s storage) postUpgrade() (r runbook) {
-	r.do(s.class.sameImageStep())
-	r.do(s.class.monitoringStep())
-	r.do(s.firstBoot.PreloadStep(s.class.site.Inventory))
+func (s storageRunbooks) planPostUpgrade() (r runbook) {
+	r.addSteps(s.class.sameImageStep())
+	r.addSteps(s.class.monitoringStep())
+	r.addSteps(s.firstBoot.PreloadStep(s.class.site.Inventory))
 	return r
 }

@@ -14,16 +14,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-func threeStorageNodes(t *testing.T) *fakes.Cluster {
+func newThreeStorageCluster(t *testing.T) *fakes.Cluster {
 	return fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 3})
 }
 
-func health(w *fakes.Cluster) string {
+func cephHealth(w *fakes.Cluster) string {
 	out, _, _ := w.Ceph("health")
 	return out
 }
 
-func osds(w *fakes.Cluster) []string {
+func listOSDs(w *fakes.Cluster) []string {
 	m := w.Machine("ncn-s001")
 	return []string{m.Probe("/dev/sdg"), m.Probe("/dev/sdh")}
 }
@@ -36,8 +36,8 @@ func TestRebuildStorage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := threeStorageNodes(t)
-				before := osds(w)
+				w := newThreeStorageCluster(t)
+				before := listOSDs(w)
 				state, err := w.Machine("ncn-s001").ReadFile("/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/osd.0/keyring")
 				require.NoError(t, err)
 				w.OnCall(nil, func(c fakes.Call) error {
@@ -49,12 +49,12 @@ func TestRebuildStorage(t *testing.T) {
 				require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, image))
 				w.OnCall(nil, nil)
 				require.Equal(t, 2, w.Machine("ncn-s001").Generation())
-				require.Equal(t, before, osds(w))
-				require.Equal(t, "HEALTH_OK\n", health(w))
+				require.Equal(t, before, listOSDs(w))
+				require.Equal(t, "HEALTH_OK\n", cephHealth(w))
 				now, err := w.Machine("ncn-s001").ReadFile("/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/osd.0/keyring")
 				require.NoError(t, err)
 				require.Equal(t, state, now)
-				require.NotContains(t, entry(t, w, w.Machine("ncn-s001").XName()).Params, "overlay.reset")
+				require.NotContains(t, getBSSEntry(t, w, w.Machine("ncn-s001").XName()).Params, "overlay.reset")
 			})
 		})
 	}
@@ -63,11 +63,11 @@ func TestRebuildStorage(t *testing.T) {
 // The verbs one by one, in the order of the lifecycle API, do the same.
 func TestVerbsOfAStorageNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		h := w.Site().Host("ncn-s002")
 		require.NoError(t, ncn.Backup(t.Context(), h))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
-		require.False(t, armed(t, w, "ncn-s002"))
+		require.False(t, isArmed(t, w, "ncn-s002"))
 		require.ErrorContains(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s003"), ncn.Storage), "Ceph cannot do without")
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("ncn-images/ceph", "0.1.110")))
 		require.NoError(t, ncn.Reboot(t.Context(), h))
@@ -75,7 +75,7 @@ func TestVerbsOfAStorageNode(t *testing.T) {
 		require.NoError(t, ncn.PostRebuild(t.Context(), h))
 		require.NoError(t, ncn.Validate(t.Context(), h))
 		require.Equal(t, 2, w.Machine("ncn-s002").Generation())
-		require.Equal(t, "HEALTH_OK\n", health(w))
+		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
 	})
 }
 
@@ -83,14 +83,14 @@ func TestVerbsOfAStorageNode(t *testing.T) {
 func TestRestoreIsRefusedWhileCephRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keyring = "/var/lib/ceph/8f54f12c-5fe1-4f4e-9cb0-8102f2134aee/mon.ncn-s002/keyring"
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		m, h := w.Machine("ncn-s002"), w.Site().Host("ncn-s002")
 		require.NoError(t, ncn.Backup(t.Context(), h))
 		require.NoError(t, m.WriteFile(keyring, fakes.File{Data: []byte("newer"), Mode: 0o600}))
 		err := ncn.Restore(t.Context(), h)
 		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
 		require.ErrorContains(t, err, "systemctl stop ceph.target")
-		noCall(t, w, "ncn.restore")
+		requireNoCall(t, w, "ncn.restore")
 
 		m.SetService("ceph.target", false)
 		require.NoError(t, ncn.Restore(t.Context(), h))
@@ -137,7 +137,7 @@ func TestStorageRefusals(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := threeStorageNodes(t)
+				w := newThreeStorageCluster(t)
 				c.spoil(t, w)
 				before := len(w.Calls())
 				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage)
@@ -149,7 +149,7 @@ func TestStorageRefusals(t *testing.T) {
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.Image("elsewhere/ceph", "1"))
 		require.ErrorContains(t, err, "not an image path")
 		turnOff(t, w, "ncn-s003")
@@ -161,7 +161,7 @@ func TestStorageRefusals(t *testing.T) {
 // After a wipe, the first boot installs a new system. Another reboot must not do so again: it would erase the restored files.
 func TestSecondRebootAfterAWipe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		h := w.Site().Host("ncn-s001")
 		require.NoError(t, ncn.Backup(t.Context(), h))
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image("boot-images", "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee")))
@@ -185,15 +185,15 @@ func TestSecondRebootAfterAWipe(t *testing.T) {
 	})
 }
 
-func noCall(t *testing.T, w *fakes.Cluster, name string) {
+func requireNoCall(t *testing.T, w *fakes.Cluster, name string) {
 	t.Helper()
-	require.Zero(t, count(w, fakes.Exec, name), name)
+	require.Zero(t, countCalls(w, fakes.Exec, name), name)
 }
 
 // I7: neither a wipe before nor ncn.AllowErase permits the boot of a storage node that would erase its OSDs.
 func TestRebootOfAnArmedStorageNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		h := w.Site().Host("ncn-s001")
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		w.AllowArmed("ncn-s001")
@@ -206,7 +206,7 @@ func TestRebootOfAnArmedStorageNode(t *testing.T) {
 // One storage node is out at a time, also when two runs begin together, and for verbs that do not look at the other's run.
 func TestOneStorageNodeAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		w.OnCall(func(c fakes.Call) error {
 			if c.Name == "ncn.ceph-noout" {
 				time.Sleep(2 * time.Second)
@@ -230,10 +230,10 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 			}
 		}
 		w.OnCall(nil, nil)
-		require.Equal(t, "HEALTH_OK\n", health(w))
+		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
 	})
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		var second error
 		w.OnCall(func(c fakes.Call) error {
 			if c.Host == "ncn-s001" && c.Op == fakes.PowerSet && c.Detail == "off" {
@@ -247,18 +247,18 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 		require.Equal(t, 1, w.Machine("ncn-s002").Generation())
 	})
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		require.NoError(t, ncn.Wipe(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage))
 		require.ErrorContains(t, ncn.Reboot(t.Context(), w.Site().Host("ncn-s002")), "Ceph cannot do without")
 		require.ErrorContains(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-s003")), "Ceph to be healthy")
-		noCall(t, w, "ncn.ceph-return")
+		requireNoCall(t, w, "ncn.ceph-return")
 	})
 }
 
 // Storage nodes are rebooted one after the other, although Ceph needs minutes to recover after each.
 func TestRebootStorageNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.KeepHostKeys {
 				m := w.Machine(c.Host)
@@ -276,7 +276,7 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 	for name, verb := range map[string]verb{"wipe": ncn.Wipe, "rebuild": ncn.Rebuild} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := threeStorageNodes(t)
+				w := newThreeStorageCluster(t)
 				var size int64
 				resize := func(to int64) {
 					w.Machine("ncn-s001").Disks(func(disks []*fakes.Device) []*fakes.Device { size, disks[2].Size = disks[2].Size, to; return disks })
@@ -289,13 +289,13 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 				}, nil)
 				err := verb(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage)
 				require.ErrorContains(t, err, "not larger")
-				require.Equal(t, "HEALTH_OK\n", health(w))
+				require.Equal(t, "HEALTH_OK\n", cephHealth(w))
 				resize(size)
 				turnOff(t, w, "ncn-s003")
 				var run *lifecycle.StateError
 				require.ErrorAs(t, err, &run)
 				require.Error(t, lifecycle.Retry(t.Context(), run.Run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal())))
-				noCall(t, w, "ncn.wipe-start")
+				requireNoCall(t, w, "ncn.wipe-start")
 			})
 		})
 	}
@@ -306,21 +306,21 @@ func TestStorageNodeFailsBeforeResume(t *testing.T) {
 	for _, after := range []string{"ceph-ready", "ceph-noout"} {
 		t.Run(after, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := threeStorageNodes(t)
-				run := stopAfter(t, w, after)
+				w := newThreeStorageCluster(t)
+				run := stopStorageRebuildAfter(t, w, after)
 				turnOff(t, w, "ncn-s002")
-				w.OnCall(nil, keepsQuorum(t, w))
+				w.OnCall(nil, newStorageQuorumCheck(t, w))
 				err := lifecycle.Resume(t.Context(), run, ncn.Planner(w.Site()), lifecycle.WithJournal(w.Journal()))
 				w.OnCall(nil, nil)
 				require.ErrorContains(t, err, "Ceph cannot do without")
-				require.NotContains(t, health(w), "noout")
+				require.NotContains(t, cephHealth(w), "noout")
 			})
 		})
 	}
 }
 
-// keepsQuorum checks after each call that at most one storage node is out.
-func keepsQuorum(t *testing.T, w *fakes.Cluster) func(fakes.Call) error {
+// newStorageQuorumCheck checks after each call that at most one storage node is out.
+func newStorageQuorumCheck(t *testing.T, w *fakes.Cluster) func(fakes.Call) error {
 	lost := false
 	return func(c fakes.Call) error {
 		if _, storage := w.Tolerance(); storage < 0 && !lost {
@@ -331,8 +331,8 @@ func keepsQuorum(t *testing.T, w *fakes.Cluster) func(fakes.Call) error {
 	}
 }
 
-// stopAfter begins to rebuild ncn-s001, stops the run after a step, and returns the run.
-func stopAfter(t *testing.T, w *fakes.Cluster, step string, opts ...ncn.Option) (run string) {
+// stopStorageRebuildAfter begins to rebuild ncn-s001, stops the run after a step, and returns the run.
+func stopStorageRebuildAfter(t *testing.T, w *fakes.Cluster, step string, opts ...ncn.Option) (run string) {
 	stop := make(chan struct{})
 	opts = append(opts, ncn.Storage, ncn.RunWith(lifecycle.WithStop(stop), lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventResult && e.Step == step {
@@ -351,11 +351,11 @@ func TestRebuildStorageWithoutOSDs(t *testing.T) {
 		for name, opts := range map[string][]ncn.Option{"keep": {ncn.Storage}, "destroy": {ncn.Storage, ncn.DestroyOSDs()}} {
 			t.Run(host+" "+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					w := fourStorageNodes(t)
-					withoutOSDs(t, w, host)
+					w := newFourStorageCluster(t)
+					removeOSDs(t, w, host)
 					require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(host), opts...))
 					require.Equal(t, 2, w.Machine(host).Generation())
-					require.Equal(t, "HEALTH_OK\n", health(w))
+					require.Equal(t, "HEALTH_OK\n", cephHealth(w))
 					_, tolerance := w.Tolerance()
 					require.Equal(t, 1, tolerance)
 				})
@@ -364,8 +364,8 @@ func TestRebuildStorageWithoutOSDs(t *testing.T) {
 	}
 }
 
-// withoutOSDs removes the OSDs of a node, and empties their disks.
-func withoutOSDs(t *testing.T, w *fakes.Cluster, host string) {
+// removeOSDs removes the OSDs of a node, and empties their disks.
+func removeOSDs(t *testing.T, w *fakes.Cluster, host string) {
 	list, _, _ := w.Ceph("osd", "ls-tree", host)
 	osds := strings.Fields(list)
 	w.Ceph(append([]string{"osd", "out"}, osds...)...)
@@ -390,7 +390,7 @@ func withoutOSDs(t *testing.T, w *fakes.Cluster, host string) {
 func TestImageMustFitTheWipe(t *testing.T) {
 	later := bss.Image{Path: "boot-images", Version: "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"}
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		h := w.Site().Host("ncn-s001")
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		require.ErrorContains(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)), "partition tables")
@@ -406,7 +406,7 @@ func TestImageMustFitTheWipe(t *testing.T) {
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)))
 	})
 	synctest.Test(t, func(t *testing.T) {
-		w := threeStorageNodes(t)
+		w := newThreeStorageCluster(t)
 		h := w.Site().Host("ncn-s001")
 		require.NoError(t, ncn.SetBootParameters(t.Context(), h, ncn.Image(later.Path, later.Version)))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
@@ -431,18 +431,18 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 			require.True(t, w.Machine("ncn-s001").Up())
 		},
 		"a resumed rebuild": func(t *testing.T, w *fakes.Cluster, _ ncn.Host) {
-			run := stopAfter(t, w, "power-off")
+			run := stopStorageRebuildAfter(t, w, "power-off")
 			spoil(t, w)
 			require.ErrorContains(t, w.Site().Resume(t.Context(), run), script)
 		},
 		"the rebuild's own global data": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Storage, ncn.GlobalData(map[string]any{"wipe-ceph-osds": "yes"})), "wipe-ceph-osds")
-			noCall(t, w, "ncn.wipe-start")
+			requireNoCall(t, w, "ncn.wipe-start")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := threeStorageNodes(t)
+				w := newThreeStorageCluster(t)
 				try(t, w, w.Site().Host("ncn-s001"))
 				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 			})
@@ -456,6 +456,6 @@ func TestImageOfAnotherRole(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 1, Workers: 2, Storage: 3})
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/k8s", "0.1.110")), "is not for a")
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker, ncn.Image("ncn-images/ceph", "0.1.110")), "is not for a")
-		noCall(t, w, "ncn.wipe-start")
+		requireNoCall(t, w, "ncn.wipe-start")
 	})
 }

@@ -28,10 +28,10 @@ type Timeouts struct {
 	Outage time.Duration
 }
 
-func (t Timeouts) boot() time.Duration { return cmp.Or(max(t.Boot, 0), step.BootTimeout) }
+func (t Timeouts) bootTimeout() time.Duration { return cmp.Or(max(t.Boot, 0), step.BootTimeout) }
 
-func (t Timeouts) outage() time.Duration { return cmp.Or(max(t.Outage, 0), 24*time.Hour) }
+func (t Timeouts) outageTimeout() time.Duration { return cmp.Or(max(t.Outage, 0), 24*time.Hour) }
 
-func (t Timeouts) ofSteps() step.Timeouts {
+func (t Timeouts) stepTimeouts() step.Timeouts {
 	return step.Timeouts{Capacity: t.Capacity, Services: t.Services, Configuration: t.Configuration}
 }

@@ -12,7 +12,7 @@ import (
 // Errors: NotFound (the site has no storage node), Invalid, and those of the inventory and the nodes.
 func CephTolerance(ctx context.Context, site *Site) (int, error) {
 	const op = "ncn.CephTolerance"
-	if err := site.need(viaInventory, viaExec); err != nil {
+	if err := site.requireTransports(viaInventory, viaExec); err != nil {
 		return 0, lifecycle.Wrap(err, op, "")
 	}
 	nodes, err := site.Inventory.Nodes(ctx)

@@ -45,13 +45,13 @@ const (
 // [SelfTargetError] (this program runs on the last host, and the job stays open), Conflict (another job
 // claims a host), Unavailable, and those of [Rebuild].
 func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) error {
-	if err := site.need(viaInventory); err != nil {
-		return refused(err, "ncn.Upgrade", "")
+	if err := site.requireTransports(viaInventory); err != nil {
+		return wrapRefusal(err, "ncn.Upgrade", "")
 	}
 	o := newOptions(opts)
 	o.spec.Op, o.spec.Hosts, o.spec.Role = OpUpgrade, hosts, cmp.Or(o.spec.Role, AnyRole)
 	if asked := lifecycle.NewConfig(o.run...).Journal; asked != lifecycle.NewConfig().Journal {
-		return refused(lifecycle.Invalid.Errorf("an upgrade uses Site.Journal; set that instead of WithJournal"), "ncn.Upgrade", "")
+		return wrapRefusal(lifecycle.Invalid.Errorf("an upgrade uses Site.Journal; set that instead of WithJournal"), "ncn.Upgrade", "")
 	}
 	jobs := job.New(site.Journal, newKind(site, options{hooks: o.hooks}))
 	jobs.Poll = site.Poll
@@ -73,30 +73,30 @@ func upgradePolicy(p rollout.Policy) rollout.Policy {
 }
 
 // orderUpgrade returns the hosts of an upgrade in their order.
-func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.Node) ([]member, error) {
+func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMember, error) {
 	groupOf := map[lifecycle.Role]string{
 		lifecycle.Storage: storageGroup, lifecycle.Master: masterGroup, lifecycle.Worker: workerGroup,
 	}
-	groups := map[string][]member{}
+	groups := map[string][]batchMember{}
 	for _, n := range nodes {
 		group := groupOf[n.Role]
 		if n.Name == m001 {
 			group = m001
 		}
-		groups[group] = append(groups[group], member{Host: n.Name, Role: n.Role, Group: group})
+		groups[group] = append(groups[group], batchMember{Host: n.Name, Role: n.Role, Group: group})
 	}
 	if err := spec.checkImagesFit(nodes); err != nil {
 		return nil, err
 	}
-	for _, post := range []member{
+	for _, post := range []batchMember{
 		{PostStorage, lifecycle.Storage, PostStorage, true}, {PostKubernetes, lifecycle.Master, PostKubernetes, true},
 	} {
-		completes, err := completesClass(ctx, site, spec, post.Role)
+		completes, err := upgradesWholeClass(ctx, site, spec, post.Role)
 		if err != nil {
 			return nil, err
 		}
 		if completes {
-			groups[post.Group] = []member{post}
+			groups[post.Group] = []batchMember{post}
 		}
 	}
 	return slices.Concat(groups[storageGroup], groups[PostStorage], groups[masterGroup], groups[workerGroup],
@@ -113,9 +113,9 @@ func (s Spec) checkImagesFit(nodes []lifecycle.Node) error {
 	switch {
 	case cmp.Or(s.Image, s.WorkerImage, s.StorageImage) == nil:
 	case usesImage && s.Image == nil:
-		return lifecycle.Invalid.Errorf("masters or workers would keep their image: give theirs too (image)")
+		return lifecycle.Invalid.Errorf("masters or workers would keep their image: give an image for them too (image)")
 	case has[lifecycle.Storage] && s.StorageImage == nil:
-		return lifecycle.Invalid.Errorf("storage nodes would keep their image: give theirs too (storageImage)")
+		return lifecycle.Invalid.Errorf("storage nodes would keep their image: give an image for them too (storageImage)")
 	case !usesImage && s.Image != nil:
 		return lifecycle.Invalid.Errorf("no node gets the image of masters and workers: leave it out (image)")
 	case !has[lifecycle.Worker] && s.WorkerImage != nil:
@@ -128,39 +128,41 @@ func (s Spec) checkImagesFit(nodes []lifecycle.Node) error {
 }
 
 // orderByRole sorts the members of a rebuild of several roles as an upgrade does.
-func orderByRole(members []member) {
-	if !slices.ContainsFunc(members, func(m member) bool { return m.Role != members[0].Role }) {
+func orderByRole(members []batchMember) {
+	if !slices.ContainsFunc(members, func(m batchMember) bool { return m.Role != members[0].Role }) {
 		return
 	}
 	order := []lifecycle.Role{lifecycle.Storage, lifecycle.Master, lifecycle.Worker}
-	rank := func(m member) int {
+	rank := func(m batchMember) int {
 		if m.Host == m001 {
 			return len(order)
 		}
 		return slices.Index(order, m.Role)
 	}
-	slices.SortStableFunc(members, func(a, b member) int { return rank(a) - rank(b) })
+	slices.SortStableFunc(members, func(a, b batchMember) int { return rank(a) - rank(b) })
 }
 
-// sameClass reports whether nodes of two roles boot the same kind of image.
-func sameClass(a, b lifecycle.Role) bool { return (a == lifecycle.Storage) == (b == lifecycle.Storage) }
+// isSameImageClass reports whether nodes of two roles boot the same kind of image.
+func isSameImageClass(a, b lifecycle.Role) bool {
+	return (a == lifecycle.Storage) == (b == lifecycle.Storage)
+}
 
-// completesClass reports whether all nodes of the role's class may run one image after the upgrade.
-func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.Role) (bool, error) {
+// upgradesWholeClass reports whether all nodes of the role's class may run one image after the upgrade.
+func upgradesWholeClass(ctx context.Context, site *Site, spec Spec, role lifecycle.Role) (bool, error) {
 	all, err := site.Inventory.Nodes(ctx)
 	if err != nil {
 		return false, err
 	}
 	images, upgraded, isWhole := classImages{}, false, true
 	for _, n := range all {
-		if !sameClass(n.Role, role) {
+		if !isSameImageClass(n.Role, role) {
 			continue
 		}
 		var image string
 		switch wanted := spec.forNode(n).Image; {
 		case !slices.Contains(spec.Hosts, n.Name):
 			isWhole = false
-			if image, err = boot.RunningImage(ctx, site.machine(n)); err != nil {
+			if image, err = boot.RunningImage(ctx, site.newMachine(n)); err != nil {
 				continue // the post-upgrade asks again
 			}
 		case wanted != nil:
@@ -182,7 +184,7 @@ func completesClass(ctx context.Context, site *Site, spec Spec, role lifecycle.R
 }
 
 // planPostUpgrade plans a post-upgrade on the first node of its role.
-func (b batch) planPostUpgrade(ctx context.Context, post member, id string) (*lifecycle.Plan, error) {
+func (b batch) planPostUpgrade(ctx context.Context, post batchMember, id string) (*lifecycle.Plan, error) {
 	nodes, err := b.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return nil, err
@@ -191,7 +193,7 @@ func (b batch) planPostUpgrade(ctx context.Context, post member, id string) (*li
 	if first < 0 {
 		return nil, lifecycle.Precondition.Errorf("the inventory has no %s node; add it", post.Role)
 	}
-	p, err := newPlanner(b.site, Spec{Op: OpPostUpgrade}, b.hooks).plan(ctx, nodes[first].Name, id)
+	p, err := newPlanner(b.site, Spec{Op: OpPostUpgrade}, b.hooks).buildPlan(ctx, nodes[first].Name, id)
 	if err == nil {
 		p.Target = post.Host
 	}

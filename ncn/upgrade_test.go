@@ -39,23 +39,23 @@ func upgradeSpec(hosts ...string) ncn.Spec {
 
 var newImages = []ncn.Option{ncn.Image("ncn-images/k8s", "0.1.110"), ncn.StorageImage("ncn-images/ceph", "0.1.113")}
 
-// booted returns the image that a node runs.
-func booted(t *testing.T, w *fakes.Cluster, host string) string {
+// bootedImage returns the image that a node runs.
+func bootedImage(t *testing.T, w *fakes.Cluster, host string) string {
 	line, err := w.Machine(host).ReadFile("/proc/cmdline")
 	require.NoError(t, err)
 	server, _ := bss.ParseParams(string(line)).Get("metal.server")
 	return server[strings.Index(server, "ncn-images"):]
 }
 
-// requireUpgraded wants every node on its new image, and the post-upgrades done.
+// requireUpgraded requires that every node runs its new image, and that the post-upgrades are done.
 func requireUpgraded(t *testing.T, w *fakes.Cluster) {
 	for _, host := range nineNodes {
 		want := "ncn-images/k8s/0.1.110"
 		if strings.HasPrefix(host, "ncn-s") {
 			want = "ncn-images/ceph/0.1.113"
 		}
-		require.Equal(t, want, booted(t, w, host), host)
-		require.False(t, armed(t, w, host), host)
+		require.Equal(t, want, bootedImage(t, w, host), host)
+		require.False(t, isArmed(t, w, host), host)
 	}
 	requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
 	out, _, _ := w.Ceph("health")
@@ -70,7 +70,7 @@ func TestUpgradeWithANodeSetAside(t *testing.T) {
 	for _, c := range []struct{ host, how string }{{"ncn-w002", "hold"}, {"ncn-s002", "hold"}, {"ncn-w002", "cordon"}, {"ncn-w002", "skip"}} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
-			jobs, spec := jobsOf(w.Site()), upgradeSpec(nineNodes...)
+			jobs, spec := newJobService(w.Site()), upgradeSpec(nineNodes...)
 			spec.Policy.Width = 2
 			id, err := jobs.Submit(t.Context(), spec)
 			require.NoError(t, err)
@@ -108,7 +108,7 @@ func TestUpgrade(t *testing.T) {
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), s001, func(e *bss.Entry) error {
 			return bss.SetUser(e, "runcmd", []any{"true", "/srv/cray/scripts/common/storage-ceph-cloudinit.sh"})
 		}))
-		jobs, spec := jobsOf(w.Site()), upgradeSpec(nineNodes...)
+		jobs, spec := newJobService(w.Site()), upgradeSpec(nineNodes...)
 		spec.Policy.Width = 2
 		r, err := jobs.Preview(t.Context(), spec)
 		require.NoError(t, err)
@@ -146,7 +146,7 @@ func TestPostUpgradeLocksItsNode(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		jobs := jobsOf(w.Site()).With(lifecycle.WithObserver(func(e lifecycle.Event) {
+		jobs := newJobService(w.Site()).With(lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventStep && e.Step == "coredns" {
 				other, err := w.Journal().Acquire(t.Context(), "ncn-m001", "other", "ops")
 				assert.NoError(t, err) //nolint:testifylint // not the goroutine of the test
@@ -165,11 +165,11 @@ func TestUpgradeInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 2})
 		hosts := []string{"ncn-w001", "ncn-m001", "ncn-w002", "ncn-m002", "ncn-m003"}
-		r, err := jobsOf(w.Site()).Preview(t.Context(), upgradeSpec(hosts[0]))
+		r, err := newJobService(w.Site()).Preview(t.Context(), upgradeSpec(hosts[0]))
 		require.NoError(t, err)
 		require.Equal(t, hosts[:1], r.Hosts)
 		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts[:1], newImages[0]))
-		r, err = jobsOf(w.Site()).Preview(t.Context(), upgradeSpec(hosts[1:]...))
+		r, err = newJobService(w.Site()).Preview(t.Context(), upgradeSpec(hosts[1:]...))
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-m002", "ncn-m003", "ncn-w002", "ncn-m001", "post-kubernetes"}, r.Hosts)
 	})
@@ -218,14 +218,14 @@ func TestPreflight(t *testing.T) {
 		require.Len(t, f.Nodes, 9)
 		storage, master := f.Nodes[0], f.Nodes[3]
 		require.Equal(t, ncn.NodeForecast{
-			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(), Runs: booted(t, w, "ncn-s001"),
+			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(), Runs: bootedImage(t, w, "ncn-s001"),
 			Boots: "ncn-images/ceph/0.1.113", ErasesAtBoot: storage.ErasesAtBoot, Keeps: storage.Keeps,
 		}, storage)
 		require.Len(t, storage.ErasesAtBoot, 2)
 		require.NotEmpty(t, storage.Keeps)
 		require.Equal(t, ncn.NodeForecast{
 			Node: "ncn-m002", Role: lifecycle.Master, XName: w.Machine("ncn-m002").XName(), Kubelet: "v1.32.9", APIServer: "v1.32.9",
-			Runs: booted(t, w, "ncn-m002"), Boots: "ncn-images/k8s/0.1.110", Erases: master.Erases, ErasesAtBoot: master.ErasesAtBoot,
+			Runs: bootedImage(t, w, "ncn-m002"), Boots: "ncn-images/k8s/0.1.110", Erases: master.Erases, ErasesAtBoot: master.ErasesAtBoot,
 			Drains: true,
 		}, master)
 		require.Len(t, master.Erases, 1)
@@ -260,20 +260,20 @@ func TestUpgradeKilled(t *testing.T) {
 
 var backupTime = regexp.MustCompile(`\d{8}T\d{6}Z`)
 
-// upgradeKilledAt returns how all nodes stand after an upgrade that was killed at the point.
-func upgradeKilledAt(t *testing.T, at int) (k *killer, end string) {
+// upgradeKilledAt kills an upgrade at the given point, and returns the final state of all nodes.
+func upgradeKilledAt(t *testing.T, at int) (k *crashInjector, end string) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		run := func(ctx context.Context, j lifecycle.Journal) error {
 			site := w.Site()
 			site.Journal = j
-			return jobsOf(site).Run(ctx, upgradeSpec(nineNodes...), job.WithID("upgrade"))
+			return newJobService(site).Run(ctx, upgradeSpec(nineNodes...), job.WithID("upgrade"))
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		first := w.Journal().Controller("first")
-		k = &killer{at: at, onKill: func() { first.Kill(); cancel() }}
-		k.install(w)
+		k = &crashInjector{at: at, onKill: func() { first.Kill(); cancel() }}
+		k.installHooks(w)
 		err := run(ctx, first)
 		w.OnCall(nil, nil)
 		w.Journal().OnAppend(nil)
@@ -296,12 +296,12 @@ func TestUpgradeWithSteps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 2, Storage: 3})
 		var done []string
-		own := []ncn.Option{ncn.Before("drain", hook(&done, "own")), ncn.After("ceph-return", hook(&done, "ceph"))}
+		own := []ncn.Option{ncn.Before("drain", newRecordingHook(&done, "own")), ncn.After("ceph-return", newRecordingHook(&done, "ceph"))}
 		hosts := []string{"ncn-w001", "ncn-s001"}
 		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts, append(own, newImages...)...))
 		require.Equal(t, []string{"ceph ncn-s001", "own ncn-w001"}, done)
 
-		err := ncn.Upgrade(t.Context(), w.Site(), hosts, ncn.Before("drian", hook(&done, "own")))
+		err := ncn.Upgrade(t.Context(), w.Site(), hosts, ncn.Before("drian", newRecordingHook(&done, "own")))
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.ErrorContains(t, err, `no operation has a step "drian"`)
 	})

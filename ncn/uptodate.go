@@ -16,11 +16,11 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 	if op != OpUpgrade && (len(earlier) == 0 || !op.isOneOf(OpRebuild, OpReboot)) {
 		return false, nil
 	}
-	node, err := b.site.node(ctx, host)
+	node, err := b.site.findNode(ctx, host)
 	if err != nil {
 		return false, err
 	}
-	now, err := b.site.machine(node).Identify(ctx)
+	now, err := b.site.newMachine(node).Identify(ctx)
 	if err != nil {
 		return false, nil //nolint:nilerr // the planner deals with a node that does not answer
 	}
@@ -33,7 +33,7 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 	}
 	if op != OpUpgrade {
 		// The node already had the right image, so only a new installation or a new boot proves that the work is done.
-		first, err := b.site.factsOf(ctx, earlier[0])
+		first, err := b.site.loadRunFacts(ctx, earlier[0])
 		was, is := first.Installed, now.Installed
 		if op == OpReboot {
 			was, is = first.Boot, now.Boot
@@ -56,8 +56,8 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 	return len(state.Problems) == 0 && (op == OpReboot || state.Runs != "" && state.Runs == state.Boots), nil
 }
 
-// factsOf returns the facts of a run in Site.Journal, and zero facts if there is no such run.
-func (s *Site) factsOf(ctx context.Context, run string) (f Facts, err error) {
+// loadRunFacts returns the facts of a run in Site.Journal, and zero facts if there is no such run.
+func (s *Site) loadRunFacts(ctx context.Context, run string) (f Facts, err error) {
 	if isNil(s.Journal) {
 		return f, nil
 	}
@@ -74,26 +74,26 @@ func (s *Site) factsOf(ctx context.Context, run string) (f Facts, err error) {
 // upToDateProcedure verifies a node on which the job's work is done. The procedure also applies the
 // parts of the spec that need no new system.
 func (p *planner) upToDateProcedure() procedure {
-	proc := procedure{needs: p.site.gateNeeds(p.facts.Node.Role), reads: []step.Check{p.reader.readDocs}}
+	proc := procedure{needs: p.site.gateTransports(p.facts.Node.Role), reads: []step.Check{p.reader.readDocs}}
 	if p.facts.Follows != "" && p.facts.Node.Role != lifecycle.Storage { // the failed run may have ended before CFS configured the node
 		proc.optional = []string{viaCFS}
 	}
 	if p.spec.Op == OpRebuild {
 		proc.optional = append(proc.optional, viaChecks)
 	}
-	proc.runbook = runbookOf(p.newNode, func(n node) (r runbook) {
-		r.do(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
+	proc.runbook = lazyRunbook(p.newNode, func(n node) (r runbook) {
+		r.addSteps(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
 		if len(p.spec.GlobalData) > 0 {
-			r.do(n.params.SetStep())
+			r.addSteps(n.params.SetStep())
 		}
 		if n.services.UsesCFS {
-			r.do(n.services.ConfiguredStep())
+			r.addSteps(n.services.ConfiguredStep())
 		}
-		r.do(n.docs.Steps()...)
+		r.addSteps(n.docs.Steps()...)
 		if p.spec.Op == OpRebuild { // a reboot has its own suites
 			n.addValidation(&r)
 		}
-		r.do(n.outage.IsBackStep())
+		r.addSteps(n.outage.IsBackStep())
 		return r
 	})
 	return proc

@@ -25,7 +25,7 @@ type ValidateArgs struct {
 }
 
 // validate refuses malformed arguments. The receiver may be nil.
-func (a *ValidateArgs) check() error {
+func (a *ValidateArgs) validate() error {
 	if a == nil {
 		return nil
 	}
@@ -36,7 +36,7 @@ func (a *ValidateArgs) check() error {
 	}
 	for i, name := range a.Suites {
 		switch {
-		case !suiteName.MatchString(name):
+		case !suiteNamePattern.MatchString(name):
 			return lifecycle.Invalid.Errorf(
 				"%.100q is not the name of a suite: want one such as ncn-healthcheck-worker", name)
 		case slices.Contains(a.Suites[:i], name):
@@ -46,10 +46,10 @@ func (a *ValidateArgs) check() error {
 	return nil
 }
 
-var suiteName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,99}$`)
+var suiteNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,99}$`)
 
-// window returns the time in which failed suites are retried.
-func (a ValidateArgs) window(ofSite time.Duration) time.Duration {
+// retryWindow returns the time in which failed suites are retried.
+func (a ValidateArgs) retryWindow(ofSite time.Duration) time.Duration {
 	if a.Once {
 		return 0
 	}

@@ -31,7 +31,7 @@ func TestValidate(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
 				w.Confine()
-				report, err := validate(t.Context(), w.Site().Host(node))
+				report, err := validateWithReport(t.Context(), w.Site().Host(node))
 				require.NoError(t, err)
 				require.True(t, report.Passed())
 				require.Empty(t, report.Failed())
@@ -49,8 +49,8 @@ func TestValidate(t *testing.T) {
 	}
 }
 
-// waits are what a run told that it waits for.
-func waits(list *[]string) ncn.Option {
+// recordWaits returns an option that appends the wait messages of a run to list.
+func recordWaits(list *[]string) ncn.Option {
 	return ncn.RunWith(lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
 			*list = append(*list, e.Detail)
@@ -68,7 +68,7 @@ func TestValidateWaitsForATest(t *testing.T) {
 				w.HealTest("ncn-w001", title, 10*time.Minute+time.Second)
 				start := time.Now()
 				var seen []string
-				report, err := validate(t.Context(), w.Site().Host("ncn-w001"), waits(&seen))
+				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), recordWaits(&seen))
 				require.NoError(t, err)
 				require.Equal(t, 10*time.Minute+30*time.Second, time.Since(start), "asked every 30 s")
 				require.True(t, report.Passed())
@@ -107,7 +107,7 @@ func TestValidateGivesUp(t *testing.T) {
 				w.FailTest("ncn-w001", "clock-skew") // one of both suites
 				start := time.Now()
 				var told *ncn.Report
-				report, err := validate(t.Context(), w.Site().Host("ncn-w001"), append(c.opts, ncn.Reporting(func(r *ncn.Report) { told = r }))...)
+				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), append(c.opts, ncn.Reporting(func(r *ncn.Report) { told = r }))...)
 				require.Equal(t, c.took, time.Since(start))
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
@@ -151,7 +151,7 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 				w.KeepTests("ncn-w001")
 				prepare(t, w)
 				var seen []string
-				report, err := validate(t.Context(), w.Site().Host("ncn-w001"), waits(&seen))
+				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), recordWaits(&seen))
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				var stale *ncn.StaleError
 				require.ErrorAs(t, err, &stale)
@@ -171,7 +171,7 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 			require.NoError(t, err)
 			time.Sleep(time.Second)
 			w.Stale(fakes.GossRead.On("ncn-w001"))
-			report, err := validate(t.Context(), w.Site().Host("ncn-w001"))
+			report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))
 			require.NoError(t, err)
 			require.Equal(t, 2, report.Suites[0].Asked)
 		})
@@ -184,7 +184,7 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 			time.Sleep(time.Second)
 			w.Stale(fakes.GossRead.On("ncn-w001"))
 			began := time.Now()
-			_, err = validate(t.Context(), w.Site().Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Once: true}))
+			_, err = validateWithReport(t.Context(), w.Site().Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Once: true}))
 			require.NoError(t, err, "goss keeps its answers for 5 s")
 			require.LessOrEqual(t, time.Since(began), 6*time.Second)
 		})
@@ -198,21 +198,21 @@ func TestValidateWhileTheClockIsSetBack(t *testing.T) {
 		w.FailTest("ncn-w001", "disk-space")
 		w.HealTest("ncn-w001", "disk-space", 5*time.Minute)
 		site := w.Site()
-		site.Checks = ahead{site.Checks, time.Now().Add(2 * time.Minute)}
+		site.Checks = clockAheadChecks{site.Checks, time.Now().Add(2 * time.Minute)}
 		began := time.Now()
-		_, err := validate(t.Context(), site.Host("ncn-w001"))
+		_, err := validateWithReport(t.Context(), site.Host("ncn-w001"))
 		require.NoError(t, err)
 		require.Less(t, time.Since(began), 7*time.Minute)
 	})
 }
 
-// ahead are the tests of a node whose clock is an hour ahead until it is set.
-type ahead struct {
+// clockAheadChecks reports the tests of a node whose clock is an hour ahead until it is corrected.
+type clockAheadChecks struct {
 	ncn.Checks
 	until time.Time
 }
 
-func (c ahead) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
+func (c clockAheadChecks) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
 	a, err := c.Checks.Check(ctx, node, suite)
 	if time.Now().Before(c.until) {
 		a.Asked, a.Started = a.Asked.Add(time.Hour), a.Started.Add(time.Hour)
@@ -234,7 +234,7 @@ func TestValidateFaultsGotOver(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				arm(w)
-				report, err := validate(t.Context(), w.Site().Host("ncn-w001"))
+				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))
 				require.NoError(t, err)
 				require.True(t, report.Passed())
 			})
@@ -247,21 +247,21 @@ func TestValidateWaitsForTheTestsToBeInstalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := w.Site()
-		site.Exec = notYet{site.Exec, time.Now().Add(5 * time.Minute)}
+		site.Exec = lateSuiteRunner{site.Exec, time.Now().Add(5 * time.Minute)}
 		site.Checks = nil
 		var seen []string
-		_, err := validate(t.Context(), site.Host("ncn-w001"), waits(&seen))
+		_, err := validateWithReport(t.Context(), site.Host("ncn-w001"), recordWaits(&seen))
 		require.NoError(t, err)
 		require.Contains(t, strings.Join(seen, "\n"), "ncn-upgrade-tests-worker.yaml is not there")
 	})
 }
 
-type notYet struct {
+type lateSuiteRunner struct {
 	lifecycle.Runner
 	until time.Time
 }
 
-func (n notYet) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (n lateSuiteRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if time.Now().Before(n.until) {
 		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Internal, "test", node.Name, "%w", &lifecycle.ExitError{Command: cmd.Name, Status: 69,
 			Stderr: "/opt/cray/tests/install/ncn/suites/ncn-upgrade-tests-worker.yaml is not there\n"})
@@ -290,15 +290,15 @@ func TestValidateErrors(t *testing.T) {
 		"no transport to a suite":    {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = nil }, []ncn.Option{named("ncn-smoke-tests")}, lifecycle.Invalid, "Site.Checks is nil"},
 		"no way to an upgrade suite": {func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, []ncn.Option{named("ncn-upgrade-tests-worker")}, lifecycle.Invalid, "Site.Exec is nil"},
 		"another host key":           {func(w *fakes.Cluster, _ *ncn.Site) { w.Fail(fakes.Exec.Command("ncn.validate"), lifecycle.Denied) }, nil, lifecycle.Denied, "host key"},
-		"a server that lies":         {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = answers("hello") }, nil, lifecycle.Internal, "not the answer of goss"},
+		"a server that lies":         {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedOutputChecks("hello") }, nil, lifecycle.Internal, "not the answer of goss"},
 		"a suite without tests": {func(_ *fakes.Cluster, s *ncn.Site) {
-			s.Checks = answers(`{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
+			s.Checks = fixedOutputChecks(`{"results":[],"summary":{"test-count":0,"failed-count":0}}`)
 		}, nil, lifecycle.Internal, "none of the suite's 0 tests"},
-		"a source of checks that tells of no test": {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = checks{} }, nil, lifecycle.Internal, "none of the suite's 0 tests"},
-		"a source of checks that ran none": {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = checks{{Title: "a", Skipped: true}} }, nil, lifecycle.Internal,
+		"a source of checks that tells of no test": {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedResultChecks{} }, nil, lifecycle.Internal, "none of the suite's 0 tests"},
+		"a source of checks that ran none": {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = fixedResultChecks{{Title: "a", Skipped: true}} }, nil, lifecycle.Internal,
 			"none of the suite's 1 tests"},
-		"the vault is closed for good": {func(_ *fakes.Cluster, s *ncn.Site) { s.Credentials = secrets{err: lifecycle.Denied} }, nil, lifecycle.Denied, "denied"},
-		"a password of two lines":      {func(_ *fakes.Cluster, s *ncn.Site) { s.Credentials = secrets{password: "a\nb"} }, nil, lifecycle.Invalid, "newline"},
+		"the vault is closed for good": {func(_ *fakes.Cluster, s *ncn.Site) { s.Credentials = fakeCredentials{err: lifecycle.Denied} }, nil, lifecycle.Denied, "denied"},
+		"a password of two lines":      {func(_ *fakes.Cluster, s *ncn.Site) { s.Credentials = fakeCredentials{password: "a\nb"} }, nil, lifecycle.Invalid, "newline"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -308,7 +308,7 @@ func TestValidateErrors(t *testing.T) {
 					c.site(w, site)
 				}
 				start := time.Now()
-				_, err := validate(t.Context(), site.Host(node), c.opts...)
+				_, err := validateWithReport(t.Context(), site.Host(node), c.opts...)
 				require.Equal(t, c.kind, lifecycle.KindOf(err), "%v", err)
 				require.ErrorContains(t, err, c.says)
 				require.Zero(t, time.Since(start))
@@ -320,27 +320,27 @@ func TestValidateErrors(t *testing.T) {
 		w.FailTest(node, "disk-space")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		report, err := validate(ctx, w.Site().Host(node))
+		report, err := validateWithReport(ctx, w.Site().Host(node))
 		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "the caller's end is not the node's fault: %v", err)
 		require.NotErrorAs(t, err, new(*ncn.ValidationError))
 		require.Len(t, report.Failed(), 1)
 	})
-	_, err := validate(t.Context(), ncn.Host{Name: node})
+	_, err := validateWithReport(t.Context(), ncn.Host{Name: node})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-// answers is a server of health checks that always says the same.
-type answers string
+// fixedOutputChecks is a health check server that always returns the same output.
+type fixedOutputChecks string
 
-func (a answers) Check(context.Context, lifecycle.Node, string) (ncn.Answer, error) {
+func (a fixedOutputChecks) Check(context.Context, lifecycle.Node, string) (ncn.Answer, error) {
 	answer, err := ncn.ParseGoss([]byte(a))
 	return answer, err
 }
 
-// checks are what every suite is said to have come to, by somebody who does not read what goss prints.
-type checks []ncn.Test
+// fixedResultChecks returns the same test results for every suite, without parsing goss output.
+type fixedResultChecks []ncn.Test
 
-func (c checks) Check(context.Context, lifecycle.Node, string) (ncn.Answer, error) {
+func (c fixedResultChecks) Check(context.Context, lifecycle.Node, string) (ncn.Answer, error) {
 	return ncn.Answer{Tests: c}, nil
 }
 
@@ -353,7 +353,7 @@ func TestReportAsJSON(t *testing.T) {
 			if !passes {
 				w.Fail(fakes.GossRead.On("ncn-w001"), lifecycle.Unavailable)
 			}
-			report, _ := validate(t.Context(), w.Site().Host("ncn-w001"), once)
+			report, _ := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), once)
 			require.Equal(t, passes, report.Passed())
 			text, err := json.Marshal(report)
 			require.NoError(t, err)
@@ -364,12 +364,12 @@ func TestReportAsJSON(t *testing.T) {
 	})
 }
 
-type secrets struct {
+type fakeCredentials struct {
 	password string
 	err      error
 }
 
-func (s secrets) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
+func (s fakeCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	if s.err != nil {
 		return lifecycle.Credential{}, s.err
 	}
@@ -379,15 +379,15 @@ func (s secrets) Credential(_ context.Context, name string) (lifecycle.Credentia
 	return lifecycle.Credential{Password: lifecycle.NewSecret(s.password)}, nil
 }
 
-// listener sees what is sent to nodes.
-type listener struct {
+// recordingRunner records the commands that are sent to nodes.
+type recordingRunner struct {
 	lifecycle.Runner
 	heard *strings.Builder
 	says  string // to standard output, in the place of goss
 	fails bool
 }
 
-func (l listener) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (l recordingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if cmd.Name != "ncn.validate" {
 		return l.Runner.Run(ctx, node, cmd)
 	}
@@ -412,27 +412,27 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 		w.WantSwitchPassword(lifecycle.NewSecret(password))
 		site := w.Site()
 		var heard strings.Builder
-		site.Exec = listener{Runner: site.Exec, heard: &heard}
+		site.Exec = recordingRunner{Runner: site.Exec, heard: &heard}
 		once := ncn.Validating(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true})
-		report, err := validate(t.Context(), site.Host("ncn-w001"), once)
+		report, err := validateWithReport(t.Context(), site.Host("ncn-w001"), once)
 		require.ErrorIs(t, err, lifecycle.Timeout, "without it that test fails")
 		require.Len(t, report.Failed(), 1)
 		require.Equal(t, "ncn-upgrade-tests-worker: bgp-neighbor", report.Failed()[0].Title)
 
-		site.Credentials = secrets{password: password}
-		_, err = validate(t.Context(), site.Host("ncn-w001"), once)
+		site.Credentials = fakeCredentials{password: password}
+		_, err = validateWithReport(t.Context(), site.Host("ncn-w001"), once)
 		require.NoError(t, err)
 		require.NotContains(t, heard.String(), password)
 
 		quoted, _ := json.Marshal("login with " + password + " failed")
-		for _, l := range []listener{
+		for _, l := range []recordingRunner{
 			{says: fmt.Sprintf(`{"results":[{"successful":false,"result":1,"title":%[1]s,"resource-id":%[1]s,"summary-line":%[1]s}],"summary":{"test-count":1,"failed-count":1}}`, quoted)},
 			{says: "panic: " + password},
 			{says: "panic: " + password, fails: true},
 		} {
 			l.Runner, l.heard = w.Exec(), &heard
 			site.Exec = l
-			report, err := validate(t.Context(), site.Host("ncn-w001"), once)
+			report, err := validateWithReport(t.Context(), site.Host("ncn-w001"), once)
 			require.Error(t, err)
 			require.ErrorContains(t, err, "[redacted]")
 			text, _ := json.Marshal(report)
@@ -448,11 +448,11 @@ func TestPasswordQuotedByGoss(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 			w.Secret(password)
 			site := w.Site()
-			site.Credentials = secrets{password: password}
+			site.Credentials = fakeCredentials{password: password}
 			line, _ := json.Marshal(fmt.Sprintf("Command: bgp: stdout: patterns not found: [%q]", "login with "+password+" failed"))
-			site.Exec = listener{Runner: w.Exec(), heard: &strings.Builder{}, says: fmt.Sprintf(
+			site.Exec = recordingRunner{Runner: w.Exec(), heard: &strings.Builder{}, says: fmt.Sprintf(
 				`{"results":[{"successful":false,"result":1,"title":"t","resource-id":"r","summary-line":%s}],"summary":{"test-count":1,"failed-count":1}}`, line)}
-			_, err := validate(t.Context(), site.Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}))
+			_, err := validateWithReport(t.Context(), site.Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}))
 			require.ErrorContains(t, err, "login with [redacted] failed")
 		})
 	}
@@ -480,7 +480,7 @@ func TestRebuildValidates(t *testing.T) {
 				opts := append(c.opts, ncn.Reporting(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) }))
 				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker)...)
 				require.NoError(t, err)
-				last := p.Steps[slices.Index(ids(p), "wait-healthy")-1]
+				last := p.Steps[slices.Index(planStepIDs(p), "wait-healthy")-1]
 				require.Equal(t, c.want, last.Summary)
 				forecast, err := lifecycle.DryRun(t.Context(), p)
 				require.NoError(t, err)
@@ -499,13 +499,13 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.FailTest("ncn-w001", "static-routes")
-		err := rebuild(t.Context(), w, w.Site(), nil)
+		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
 		var v *ncn.ValidationError
 		require.ErrorAs(t, err, &v)
 		require.Len(t, v.Report.Failed(), 1)
 		require.ErrorContains(t, err, "validate: ")
-		require.False(t, armed(t, w, "ncn-w001"))
+		require.False(t, isArmed(t, w, "ncn-w001"))
 	})
 }
 
@@ -522,14 +522,14 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		err := rebuild(t.Context(), w, w.Site(), nil)
+		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
 		require.Less(t, time.Since(asked), 5*time.Minute)
 	})
 }
 
-// validate returns the report too, also with an error.
-func validate(ctx context.Context, h ncn.Host, opts ...ncn.Option) (report *ncn.Report, err error) {
+// validateWithReport validates a node, and returns the report even after an error.
+func validateWithReport(ctx context.Context, h ncn.Host, opts ...ncn.Option) (report *ncn.Report, err error) {
 	err = ncn.Validate(ctx, h, append(opts[:len(opts):len(opts)], ncn.Reporting(func(r *ncn.Report) { report = r }))...)
 	return report, err
 }
@@ -541,7 +541,7 @@ func TestValidateOfANodeThatIsOff(t *testing.T) {
 		require.NoError(t, w.Power().Do(t.Context(), power.BMC{Host: w.Machine("ncn-w001").BMC()}, power.ActionOff))
 		time.Sleep(time.Minute)
 		began := time.Now()
-		_, err := validate(t.Context(), w.Site().Host("ncn-w001"))
+		_, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "ncn-w001 is off")
 		require.Less(t, time.Since(began), time.Second)

@@ -26,7 +26,7 @@ import (
 //
 // The option [Role] is required.
 func Rebuild(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Rebuild", OpRebuild, opts)
+	return h.runOp(ctx, "ncn.Rebuild", OpRebuild, opts)
 }
 
 // Rollback is [Rebuild] with the image that the node ran before a rebuild last changed its image. The
@@ -35,7 +35,7 @@ func Rebuild(ctx context.Context, h Host, opts ...Option) error {
 //
 // The option [Role] is required. Errors: Precondition (no earlier image is known), and those of Rebuild.
 func Rollback(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Rollback", OpRollback, opts)
+	return h.runOp(ctx, "ncn.Rollback", OpRollback, opts)
 }
 
 // Reboot restarts a node. A node in service is taken out and returned as by [Maintain]: the cluster
@@ -74,7 +74,7 @@ func Rollback(ctx context.Context, h Host, opts ...Option) error {
 // Errors: Invalid, NotFound, Precondition (the node is armed; another machine answers; another image was booted; the master is
 // needed), Timeout (names the condition), Unavailable.
 func Reboot(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Reboot", OpReboot, opts)
+	return h.runOp(ctx, "ncn.Reboot", OpReboot, opts)
 }
 
 // Maintain takes a node of any role out of service, and returns it. Insert the work in between with
@@ -89,7 +89,7 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // Errors: Precondition (see [MayGoDown]; a restart would erase the node), Timeout (names the
 // condition), Invalid, NotFound, Unavailable.
 func Maintain(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Maintain", OpMaintain, opts)
+	return h.runOp(ctx, "ncn.Maintain", OpMaintain, opts)
 }
 
 // PreRebuild makes sure that the cluster's services can do without a worker: the other workers have Nexus's images, the pods of
@@ -99,7 +99,7 @@ func Maintain(ctx context.Context, h Host, opts ...Option) error {
 //
 // Errors: Precondition, Timeout (names the condition that does not hold), NotFound (a missing config map), Denied, Unavailable.
 func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.PreRebuild", OpPreRebuild, opts)
+	return h.runOp(ctx, "ncn.PreRebuild", OpPreRebuild, opts)
 }
 
 // Backup copies a node's irreplaceable files into the site's store, and verifies the archive by reading it back. The files depend
@@ -121,7 +121,7 @@ func PreRebuild(ctx context.Context, h Host, opts ...Option) error {
 // Errors: Invalid, NotFound (unknown node), Precondition (another machine answers; a required file is missing; the archive could
 // not be restored, or was damaged in the store), Denied, Unavailable.
 func Backup(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Backup", OpBackup, opts)
+	return h.runOp(ctx, "ncn.Backup", OpBackup, opts)
 }
 
 // Drain evicts the pods of a worker or master, and leaves the node cordoned. While Drain waits, it reports the pods that block
@@ -134,14 +134,14 @@ func Backup(ctx context.Context, h Host, opts ...Option) error {
 // Errors: Invalid (the role, the policy), Precondition (a pod may not be evicted: named, nothing changed), Timeout (wraps a
 // [kube.StuckError]), Denied, Unavailable.
 func Drain(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Drain", OpDrain, opts)
+	return h.runOp(ctx, "ncn.Drain", OpDrain, opts)
 }
 
 // Uncordon returns a node to service that this module has cordoned and left so, for example after [Drain], or after [kube.Drain]
 // outside a run. An administrator's cordon is a Precondition error: ask that person to uncordon the node. So is the cordon of a run
 // that has not ended, or that Site.Journal does not have. With Site.Exec, the node must pass [IsBack].
 func Uncordon(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Uncordon", OpUncordon, opts)
+	return h.runOp(ctx, "ncn.Uncordon", OpUncordon, opts)
 }
 
 // PrepareEtcd prepares a master to join etcd again at its next boot: a snapshot is saved, the node's member is removed, etcd is
@@ -152,7 +152,7 @@ func Uncordon(ctx context.Context, h Host, opts ...Option) error {
 //
 // Errors: Precondition (the node is a storage node; another master or member needs repair), Conflict, Unavailable, Unknown.
 func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.PrepareEtcd", OpPrepareEtcd, opts)
+	return h.runOp(ctx, "ncn.PrepareEtcd", OpPrepareEtcd, opts)
 }
 
 // Wipe makes a [Backup], erases a node's disks and arms the node (metal.no-wipe=0), so that the node erases itself at its next boot: the disks of
@@ -184,12 +184,12 @@ func PrepareEtcd(ctx context.Context, h Host, opts ...Option) error {
 // Internal (the erasing stopped; the error names the place and the erased disks), Unknown (the erasing began, and its result is
 // not known, for example because the node was rebooted; or another machine answers now: find the right machine by its console).
 func Wipe(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Wipe", OpWipe, opts)
+	return h.runOp(ctx, "ncn.Wipe", OpWipe, opts)
 }
 
 // Disarm sets metal.no-wipe=1, so that the node keeps its disks at its next boot.
 func Disarm(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Disarm", OpDisarm, opts)
+	return h.runOp(ctx, "ncn.Disarm", OpDisarm, opts)
 }
 
 // SetBootParameters sets the image that a node boots next, with [Image], and values for all nodes, with [GlobalData]. One of the
@@ -198,7 +198,7 @@ func Disarm(ctx context.Context, h Host, opts ...Option) error {
 // Errors: Invalid, NotFound, Precondition (the image does not fit the [Wipe] of a storage node), Conflict (another program keeps
 // overwriting the change), Unavailable.
 func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.SetBootParameters", OpSetBootParameters, opts)
+	return h.runOp(ctx, "ncn.SetBootParameters", OpSetBootParameters, opts)
 }
 
 // Restore restores a node's files from the latest backup that has them, or from the one that [FromBackup] names.
@@ -219,7 +219,7 @@ func SetBootParameters(ctx context.Context, h Host, opts ...Option) error {
 // has a file where the node has a directory; nothing was changed), Denied, Unavailable, and Unknown or Conflict after an
 // interruption: then call Restore again.
 func Restore(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Restore", OpRestore, opts)
+	return h.runOp(ctx, "ncn.Restore", OpRestore, opts)
 }
 
 // PostRebuild finishes the rebuild of a node of any role: it installs the documentation package of [DocsPackage], if any, and
@@ -233,7 +233,7 @@ func Restore(ctx context.Context, h Host, opts ...Option) error {
 // Errors: Invalid (no such file, or no rpm package), NotFound, Precondition (the file has changed since planning), Conflict
 // (another program keeps overwriting metal.no-wipe), Unavailable, and Timeout when rpm failed every time.
 func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.PostRebuild", OpPostRebuild, opts)
+	return h.runOp(ctx, "ncn.PostRebuild", OpPostRebuild, opts)
 }
 
 // PostRebuildKube returns a rebuilt worker to service in Kubernetes. The function waits until the node is ready, restores its
@@ -248,7 +248,7 @@ func PostRebuild(ctx context.Context, h Host, opts ...Option) error {
 // Errors: Precondition (the wrong role), NotFound (the node is not in Kubernetes), Timeout (names the condition that does not
 // hold), Denied, Unavailable.
 func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.PostRebuildKube", OpPostRebuildKube, opts)
+	return h.runOp(ctx, "ncn.PostRebuildKube", OpPostRebuildKube, opts)
 }
 
 // Validate runs the test suites for a node's role, and changes nothing. Suites that fail are retried every Site.Poll, or every 30
@@ -265,7 +265,7 @@ func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
 // suite; a malformed name), NotFound (the node has no such suite), Internal (the answer is not from goss, or no test was run),
 // Denied.
 func Validate(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.Validate", OpValidate, opts)
+	return h.runOp(ctx, "ncn.Validate", OpValidate, opts)
 }
 
 // PostUpgrade finishes an upgrade, once for the cluster, when all nodes of a class run the new image. Called for any master,
@@ -278,7 +278,7 @@ func Validate(ctx context.Context, h Host, opts ...Option) error {
 // Errors: Precondition (the node is a worker; different images; a script is not installed), Internal (a script failed), Timeout,
 // Unavailable.
 func PostUpgrade(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.PostUpgrade", OpPostUpgrade, opts)
+	return h.runOp(ctx, "ncn.PostUpgrade", OpPostUpgrade, opts)
 }
 
 // PowerOn turns a node on, and verifies that. PowerOn does not wait for the boot. A node that would
@@ -286,17 +286,17 @@ func PostUpgrade(ctx context.Context, h Host, opts ...Option) error {
 //
 // Errors: Precondition, Invalid, NotFound, Denied, Timeout, Unavailable.
 func PowerOn(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.PowerOn", OpPowerOn, opts)
+	return h.runOp(ctx, "ncn.PowerOn", OpPowerOn, opts)
 }
 
 // PowerOff shuts a node down, and cuts its power if it is still on after 5 minutes. PowerOff refuses
 // a node that has evictable pods (call [Drain] first), or that the cluster cannot spare, unless
 // [Force] is given. Errors are those of [PowerOn].
 func PowerOff(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.PowerOff", OpPowerOff, opts)
+	return h.runOp(ctx, "ncn.PowerOff", OpPowerOff, opts)
 }
 
 // PowerCycle is [PowerOff] and then [PowerOn].
 func PowerCycle(ctx context.Context, h Host, opts ...Option) error {
-	return h.run(ctx, "ncn.PowerCycle", OpPowerCycle, opts)
+	return h.runOp(ctx, "ncn.PowerCycle", OpPowerCycle, opts)
 }

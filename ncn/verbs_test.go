@@ -25,7 +25,7 @@ func readFile(t *testing.T, w *fakes.Cluster, name string) string {
 	return string(data)
 }
 
-func entry(t *testing.T, w *fakes.Cluster, host string) bss.Entry {
+func getBSSEntry(t *testing.T, w *fakes.Cluster, host string) bss.Entry {
 	e, err := w.BSS().Get(t.Context(), host)
 	require.NoError(t, err)
 	return e
@@ -45,14 +45,14 @@ func TestVerbs(t *testing.T) {
 		require.NoError(t, err)
 		require.Len(t, list, 1)
 
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
 		require.Empty(t, m.Probe("/dev/sdc"))
 		require.Equal(t, "gpt", m.Probe("/dev/sda"), "the disks of the running system are left to the armed boot")
-		require.True(t, armed(t, w, "ncn-w001"))
+		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check(), "a wipe by itself answers for the node's being armed")
 
 		require.NoError(t, ncn.SetBootParameters(t.Context(), host, ncn.Image("ncn-images/k8s", "0.1.110")))
-		e := entry(t, w, m.XName())
+		e := getBSSEntry(t, w, m.XName())
 		require.Equal(t, "s3://ncn-images/k8s/0.1.110/kernel", e.Kernel)
 		require.Equal(t, "s3://ncn-images/k8s/0.1.110/initrd", e.Initrd)
 		require.Contains(t, e.Params, " metal.server=http://rgw-vip.nmn/ncn-images/k8s/0.1.110 metal.no-wipe=0 ")
@@ -62,7 +62,7 @@ func TestVerbs(t *testing.T) {
 		require.NotEqual(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))
 
 		require.NoError(t, ncn.Disarm(t.Context(), host))
-		require.False(t, armed(t, w, "ncn-w001"))
+		require.False(t, isArmed(t, w, "ncn-w001"))
 
 		require.NoError(t, ncn.Restore(t.Context(), host))
 		require.Equal(t, keys, readFile(t, w, "/root/.ssh/authorized_keys"))
@@ -84,7 +84,7 @@ func TestRebootOfAWipedNodeThatIsOff(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		m, host := w.Machine("ncn-w001"), w.Site().Host("ncn-w001")
 		require.NoError(t, ncn.Backup(t.Context(), host))
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
 		n, err := w.Node(t.Context(), "ncn-w001")
 		require.NoError(t, err)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: n.BMC}))
@@ -170,25 +170,25 @@ func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 	}
 }
 
-// crossed is a site in which the BMCs of two nodes have each other's address.
-type crossed struct {
+// swappedBMCs is a power controller for a site where two BMCs have each other's address.
+type swappedBMCs struct {
 	power.Controller
 	other power.BMC
 }
 
-func (c crossed) State(ctx context.Context, _ power.BMC) (power.State, error) {
+func (c swappedBMCs) State(ctx context.Context, _ power.BMC) (power.State, error) {
 	return c.Controller.State(ctx, c.other)
 }
 
-func (c crossed) Do(ctx context.Context, _ power.BMC, a power.Action) error {
+func (c swappedBMCs) Do(ctx context.Context, _ power.BMC, a power.Action) error {
 	return c.Controller.Do(ctx, c.other, a)
 }
 
-func (c crossed) Boot(ctx context.Context, _ power.BMC) (power.Boot, error) {
+func (c swappedBMCs) Boot(ctx context.Context, _ power.BMC) (power.Boot, error) {
 	return c.Controller.Boot(ctx, c.other)
 }
 
-func (c crossed) SetBoot(ctx context.Context, _ power.BMC, b power.Boot) error {
+func (c swappedBMCs) SetBoot(ctx context.Context, _ power.BMC, b power.Boot) error {
 	return c.Controller.SetBoot(ctx, c.other, b)
 }
 
@@ -198,7 +198,9 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 		"reboot": func(ctx context.Context, _ *fakes.Cluster, s *ncn.Site) error {
 			return ncn.Reboot(ctx, s.Host("ncn-w001"))
 		},
-		"rebuild": func(ctx context.Context, w *fakes.Cluster, s *ncn.Site) error { return rebuild(ctx, w, s, nil) },
+		"rebuild": func(ctx context.Context, w *fakes.Cluster, s *ncn.Site) error {
+			return planAndRunRebuild(ctx, w, s, nil)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -206,7 +208,7 @@ func TestBMCOfAnotherMachine(t *testing.T) {
 				site := w.Site()
 				n, err := w.Node(t.Context(), "ncn-w002")
 				require.NoError(t, err)
-				site.Power = crossed{site.Power, power.BMC{Host: n.BMC}}
+				site.Power = swappedBMCs{site.Power, power.BMC{Host: n.BMC}}
 				boot := w.Machine("ncn-w001").BootID()
 				err = run(t.Context(), w, site)
 				require.ErrorIs(t, err, lifecycle.Precondition)
@@ -233,11 +235,11 @@ func TestWrongImageIsNoticed(t *testing.T) {
 			}
 			return nil
 		})
-		err := rebuild(t.Context(), w, w.Site(), nil)
+		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "ncn-images/k8s/0.9.9")
 		require.ErrorContains(t, err, "ncn-images/k8s/0.1.110")
-		require.False(t, armed(t, w, "ncn-w001"))
+		require.False(t, isArmed(t, w, "ncn-w001"))
 	})
 }
 
@@ -251,7 +253,7 @@ func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 			}
 			return nil
 		})
-		err := rebuild(t.Context(), w, w.Site(), nil)
+		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "booted its old system")
 	})
@@ -264,7 +266,7 @@ func TestGlobalData(t *testing.T) {
 		err := ncn.SetBootParameters(t.Context(), w.Site().Host("ncn-w001"), ncn.GlobalData(map[string]any{"kubernetes-weave-mtu": "1376", "spire.domain": "shasta"}))
 		require.NoError(t, err)
 		want := map[string]any{"keep": "me", "kubernetes-weave-mtu": "1376", "spire": map[string]any{"domain": "shasta"}}
-		if diff := cmp.Diff(want, entry(t, w, bss.Global).CloudInit.MetaData); diff != "" {
+		if diff := cmp.Diff(want, getBSSEntry(t, w, bss.Global).CloudInit.MetaData); diff != "" {
 			t.Errorf("Global's meta-data (-want +got):\n%s", diff)
 		}
 	})
@@ -351,6 +353,6 @@ func TestNoSecretInTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.Secret("private key of ncn-w001")
-		require.NoError(t, rebuild(t.Context(), w, w.Site(), nil))
+		require.NoError(t, planAndRunRebuild(t.Context(), w, w.Site(), nil))
 	})
 }

@@ -57,7 +57,7 @@ func Waive(check, reason string) Option {
 	})
 }
 
-func (w Waivers) check() error {
+func (w Waivers) validate() error {
 	for _, name := range slices.Sorted(maps.Keys(w)) {
 		title, isTest := strings.CutPrefix(name, waiveTest)
 		switch reason := w[name]; {
@@ -71,10 +71,10 @@ func (w Waivers) check() error {
 	return nil
 }
 
-func (w Waivers) has(check string) bool { return w[check] != "" }
+func (w Waivers) hasWaiver(check string) bool { return w[check] != "" }
 
 // isWaived reports whether the request that this copy of the site serves has waived a check.
-func (s *Site) isWaived(check string) bool { return s.waivers != nil && s.waivers.has(check) }
+func (s *Site) isWaived(check string) bool { return s.waivers != nil && s.waivers.hasWaiver(check) }
 
 // withWaivers returns a copy of the site for one request.
 func (s *Site) withWaivers(w *Waivers) *Site {
@@ -84,13 +84,13 @@ func (s *Site) withWaivers(w *Waivers) *Site {
 }
 
 // skipWaivedSteps replaces each step whose ID names a waived check by a step that does nothing.
-func (w Waivers) skipSteps(r runbook) {
+func (w Waivers) skipWaivedSteps(r runbook) {
 	for i, s := range r.steps {
 		check := s.ID
 		if check == "configured" {
 			check = waiveConfiguration
 		}
-		if w.has(check) {
+		if w.hasWaiver(check) {
 			r.steps[i] = noOpStep(s.ID, "the check "+check+" is waived: "+printable.Line(w[check], 500))
 		}
 	}

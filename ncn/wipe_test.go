@@ -15,10 +15,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// threeDisks gives ncn-w001 two more disks to erase. In the order of their IDs they are /dev/sdc, /dev/sdd, /dev/sde, or
+// addTwoDisks gives ncn-w001 two more disks to erase. In the order of their IDs they are /dev/sdc, /dev/sdd, /dev/sde, or
 // begin with the other two.
-func threeDisks(w *fakes.Cluster) {
-	disk(w, func(disks []*fakes.Device) []*fakes.Device {
+func addTwoDisks(w *fakes.Cluster) {
+	changeDisks(w, func(disks []*fakes.Device) []*fakes.Device {
 		return append(disks,
 			&fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4", Signature: "xfs", Label: "CONLIB"},
 			&fakes.Device{Name: "/dev/sde", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d5", Signature: "gpt", Children: []*fakes.Device{
@@ -28,7 +28,7 @@ func threeDisks(w *fakes.Cluster) {
 	})()
 }
 
-// signaturesOf are what a probe of each device finds.
+// signaturesOf returns the signature that a probe finds on each device.
 func signaturesOf(w *fakes.Cluster) map[string]string {
 	all := map[string]string{}
 	for _, d := range w.Machine("ncn-w001").List("") {
@@ -44,16 +44,16 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 		t.Run(held, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-				threeDisks(w)
+				addTwoDisks(w)
 				m := w.Machine("ncn-w001")
-				disk(w, func(disks []*fakes.Device) []*fakes.Device {
+				changeDisks(w, func(disks []*fakes.Device) []*fakes.Device {
 					for _, d := range append(disks, disks[4].Children...) {
 						d.Held = d.Held || d.Name == held
 					}
 					return disks
 				})()
 				before := signaturesOf(w)
-				err := ncn.Wipe(t.Context(), emptied(t, w, w.Site().Host("ncn-w001")), ncn.Worker)
+				err := ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker)
 				require.ErrorContains(t, err, said+" is in use")
 				require.ErrorContains(t, err, "no disk was erased")
 				require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
@@ -62,7 +62,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 					require.NotEmpty(t, after[name], name)
 					require.Equal(t, before[name], after[name], name)
 				}
-				require.False(t, armed(t, w, "ncn-w001"))
+				require.False(t, isArmed(t, w, "ncn-w001"))
 				require.True(t, m.ServiceEnabled("kubelet.service"))
 				require.True(t, m.ServiceEnabled("containerd.service"))
 				require.Equal(t, "/var/lib/containerd", m.Device("/dev/sdc2").Overlay)
@@ -79,17 +79,17 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: time.Minute})
-		threeDisks(w)
+		addTwoDisks(w)
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Name == "ncn.wipe-start" { // the first disk is erased after a minute, the last after three
-				time.AfterFunc(90*time.Second, disk(w, func(disks []*fakes.Device) []*fakes.Device {
+				time.AfterFunc(90*time.Second, changeDisks(w, func(disks []*fakes.Device) []*fakes.Device {
 					disks[4].Held = true
 					return disks
 				}))
 			}
 			return nil
 		})
-		err := rebuild(t.Context(), w, w.Site(), nil)
+		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.ErrorContains(t, err, "/dev/sde2 is not erased")
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
 		left := signaturesOf(w)
@@ -100,8 +100,8 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 			require.Equal(t, left[name] == "", strings.Contains(erased, name), "%s: %v", name, err)
 		}
 		require.True(t, kubeNode(t, w.Kubernetes(), "ncn-w001").Unschedulable)
-		require.False(t, armed(t, w, "ncn-w001"))
-		require.Zero(t, count(w, fakes.PowerSet, ""))
+		require.False(t, isArmed(t, w, "ncn-w001"))
+		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 	})
 }
 
@@ -109,8 +109,8 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 func TestWipeErasesAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		threeDisks(w)
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
+		addTwoDisks(w)
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
 		for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
 			require.Empty(t, signaturesOf(w)[name], name)
 		}
@@ -121,7 +121,7 @@ func TestWipeErasesAll(t *testing.T) {
 func TestWipeLVMOnArray(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		disk(w, func(disks []*fakes.Device) []*fakes.Device {
+		changeDisks(w, func(disks []*fakes.Device) []*fakes.Device {
 			array := &fakes.Device{Name: "/dev/md1", Type: "raid1", Size: 1 << 40, Signature: "LVM2_member", Owner: "metalvg1", Children: []*fakes.Device{
 				{Name: "/dev/mapper/metalvg1-K8SLET", Type: "lvm", Size: 1 << 30, Signature: "xfs", Mount: "/var/lib/kubelet"},
 			}}
@@ -131,7 +131,7 @@ func TestWipeLVMOnArray(t *testing.T) {
 			}
 			return disks
 		})()
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
 		require.Empty(t, signaturesOf(w)["/dev/sdc"])
 		require.NotContains(t, signaturesOf(w), "/dev/md1")
 	})
@@ -165,10 +165,10 @@ func TestWipeWorkersOfEachRelease(t *testing.T) {
 		t.Run(string(release), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Release: release})
-				require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
+				require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
 				require.Empty(t, signaturesOf(w)["/dev/sdc"])
 				require.NotContains(t, signaturesOf(w), "/dev/sdc1")
-				require.NoError(t, rebuild(t.Context(), w, w.Site(), nil))
+				require.NoError(t, planAndRunRebuild(t.Context(), w, w.Site(), nil))
 				require.Equal(t, "xfs", signaturesOf(w)["/dev/sdc2"])
 			})
 		})
@@ -208,7 +208,7 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 				site.NewID = func() string { return "run-1" }
 				looks := 0
 				w.OnCall(nil, func(call fakes.Call) error {
-					if call.Name == "ncn.wipe-look" && count(w, fakes.Exec, "ncn.wipe-start") == 1 {
+					if call.Name == "ncn.wipe-look" && countCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
 						if looks++; looks == 2 { // the erasing is under way
 							c.change(t, w)
 						}
@@ -216,13 +216,13 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 					return nil
 				})
 				began := time.Now()
-				err := ncn.Wipe(t.Context(), emptied(t, w, site.Host("ncn-w001")), ncn.Worker)
+				err := ncn.Wipe(t.Context(), drainByHand(t, w, site.Host("ncn-w001")), ncn.Worker)
 				require.ErrorContains(t, err, c.says)
 				require.ErrorContains(t, err, "its result is unknown")
 				require.Equal(t, lifecycle.Undecided, lifecycle.StateOf(err))
 				require.Less(t, time.Since(began), time.Minute)
-				require.Equal(t, 1, count(w, fakes.Exec, "ncn.wipe-start"))
-				require.False(t, armed(t, w, "ncn-w001"))
+				require.Equal(t, 1, countCalls(w, fakes.Exec, "ncn.wipe-start"))
+				require.False(t, isArmed(t, w, "ncn-w001"))
 			})
 		})
 	}
@@ -239,11 +239,11 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 			return nil
 		}, nil)
 		before := signaturesOf(w)
-		err := ncn.Wipe(t.Context(), emptied(t, w, w.Site().Host("ncn-w001")), ncn.Worker)
+		err := ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "erased nothing: this machine's xname is x9000c0s1b0n0")
 		require.Equal(t, before, signaturesOf(w))
-		require.False(t, armed(t, w, "ncn-w001"))
+		require.False(t, isArmed(t, w, "ncn-w001"))
 	})
 }
 
@@ -253,7 +253,7 @@ func TestAnotherMachineForAMoment(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
 		looks, m := 0, w.Machine("ncn-w001")
 		w.OnCall(nil, func(call fakes.Call) error {
-			if call.Name == "ncn.wipe-look" && count(w, fakes.Exec, "ncn.wipe-start") == 1 {
+			if call.Name == "ncn.wipe-look" && countCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
 				looks++
 				switch looks {
 				case 2, 12:
@@ -264,7 +264,7 @@ func TestAnotherMachineForAMoment(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
 		require.Greater(t, looks, 16)
 	})
 }
@@ -282,19 +282,19 @@ func TestAnotherHostKeyForAMoment(t *testing.T) {
 			}
 			return nil
 		})
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker))
 	})
 }
 
-// torn is a Runner whose connection ends when that many lines of what a wipe reads have arrived: the node takes the end of its
+// truncatingRunner is a Runner whose connection ends when that many lines of what a wipe reads have arrived: the node takes the end of its
 // input for that of the list.
-type torn struct {
+type truncatingRunner struct {
 	lifecycle.Runner
 	after int
 	whole bool // no line was left
 }
 
-func (r *torn) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
+func (r *truncatingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if cmd.Name == "ncn.wipe-start" {
 		text, err := io.ReadAll(cmd.Stdin)
 		if err != nil {
@@ -312,12 +312,12 @@ func TestWipeOfACutList(t *testing.T) {
 	for lines, whole := 0, false; !whole; lines++ {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			threeDisks(w)
+			addTwoDisks(w)
 			site := w.Site()
-			cut := &torn{Runner: site.Exec, after: lines}
+			cut := &truncatingRunner{Runner: site.Exec, after: lines}
 			site.Exec = cut
 			before := signaturesOf(w)
-			err := ncn.Wipe(t.Context(), emptied(t, w, site.Host("ncn-w001")), ncn.Worker)
+			err := ncn.Wipe(t.Context(), drainByHand(t, w, site.Host("ncn-w001")), ncn.Worker)
 			if whole = cut.whole; whole || lines == 100 {
 				require.NoError(t, err)
 				return

@@ -13,167 +13,167 @@ func (p *planner) workerProcedure() procedure {
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaCFS, viaCPS, viaChecks},
 			reads:    r.readsToRebuild(r.readKubeNode, r.readServices),
-			runbook:  rebuildOf(p, p.newWorker, worker.rebuild, worker.rebuildUnreachable, worker.finishRebuild),
+			runbook:  selectRebuildRunbook(p, p.newWorkerRunbooks, workerRunbooks.planRebuild, workerRunbooks.planRebuildUnreachable, workerRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
 		return procedure{
 			needs:    []string{viaExec, viaKube},
 			optional: []string{viaCFS, viaCPS},
 			reads:    []step.Check{r.readServices},
-			runbook:  runbookOf(p.newWorker, worker.preRebuild),
+			runbook:  lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planPreRebuild),
 		}
 	case OpDrain:
 		return procedure{
 			needs:   []string{viaKube},
 			reads:   []step.Check{r.readKubeNode},
-			runbook: runbookOf(p.newNode, node.drainOnly),
+			runbook: lazyRunbook(p.newNode, node.planDrain),
 		}
 	case OpPrepareEtcd:
-		return procedure{runbook: runbookOf(p.newWorker, worker.prepareEtcd)}
+		return procedure{runbook: lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planPrepareEtcd)}
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			reads:   r.readsToWipe(r.readKubeNode, r.readProjections),
-			runbook: runbookOf(p.newWorker, worker.wipe),
+			runbook: lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planWipe),
 		}
 	case OpPostRebuildKube:
 		return procedure{
 			needs:    []string{viaExec, viaKube},
 			optional: []string{viaCFS, viaCPS},
-			reads:    []step.Check{r.readStateToReturn},
-			runbook:  runbookOf(p.newWorker, worker.postRebuildKube),
+			reads:    []step.Check{r.readStateToRestore},
+			runbook:  lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planPostRebuildKube),
 		}
 	}
 	return procedure{}
 }
 
 // workerRunbooks lists the steps of each operation on a worker.
-type worker struct{ node node }
+type workerRunbooks struct{ node node }
 
-func (p *planner) newWorker() worker { return worker{p.newNode()} }
+func (p *planner) newWorkerRunbooks() workerRunbooks { return workerRunbooks{p.newNode()} }
 
-func (w worker) rebuild() (r runbook) {
+func (w workerRunbooks) planRebuild() (r runbook) {
 	n, outage := w.node, w.node.drain.Outage
-	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
+	mayErase := step.All(n.returnGate.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
 		step.EndDryRun, n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
 	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, n.disks.CheckNoneAdded,
 		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
-	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
+	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returnGate.CanReinstall)
 
 	// Prepare, while the node serves.
-	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	r.do(n.services.BeforeDrainSteps(outage)...)
-	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
+	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.addSteps(n.services.BeforeDrainSteps(outage)...)
+	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
 
 	// Take the node out, and erase it.
-	r.do(n.drain.Step(n.returns.CanReinstall))
-	r.do(outage.MayGoDownStep())
-	r.do(n.backupBeforeErasing)
-	r.do(n.bmc.CheckStep("bmc-recheck", mayErase))
-	r.do(n.disks.WipeStep(mayErase))
+	r.addSteps(n.drain.Step(n.returnGate.CanReinstall))
+	r.addSteps(outage.MayGoDownStep())
+	r.addSteps(n.backupBeforeErasing)
+	r.addSteps(n.bmc.CheckStep("bmc-recheck", mayErase))
+	r.addSteps(n.disks.WipeStep(mayErase))
 
 	// Install the new system.
-	r.do(n.params.SetStep())
-	r.do(n.params.ArmStep())
-	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
-	r.do(n.restart.CutPowerStep(mayTurnOff))
-	r.do(n.kube.RemoveStep())
-	r.do(n.restart.NetworkPowerOnStep(nil))
-	r.do(n.restart.BootScriptStep())
-	r.do(n.restart.WaitSteps()...)
-	w.returnToService(&r)
-	w.cleanUp(&r)
+	r.addSteps(n.params.SetStep())
+	r.addSteps(n.params.ArmStep())
+	r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+	r.addSteps(n.restart.CutPowerStep(mayTurnOff))
+	r.addSteps(n.kube.RemoveStep())
+	r.addSteps(n.restart.NetworkPowerOnStep(nil))
+	r.addSteps(n.restart.BootScriptStep())
+	r.addSteps(n.restart.WaitSteps()...)
+	w.addReturnSteps(&r)
+	w.addCleanupSteps(&r)
 	return r
 }
 
-// rebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
-func (w worker) rebuildUnreachable() (r runbook) {
+// planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
+func (w workerRunbooks) planRebuildUnreachable() (r runbook) {
 	n, outage := w.node, w.node.drain.Outage
-	mayErase := step.All(n.returns.CanReinstall, step.EndDryRun, n.checkSaved)
-	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returns.CanReinstall)
+	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, n.checkSaved)
+	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returnGate.CanReinstall)
 
 	// Take the node out.
-	r.do(n.identifyByBMCStep())
-	r.do(n.bmc.CheckStep("bmc-check", n.returns.CanReinstall))
-	r.do(n.drain.Step(n.returns.CanReinstall))
-	r.do(outage.MayGoDownStep())
-	r.do(n.backupBeforeErasing)
-	r.do(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.drain.CheckCordoned, outage.Recheck))
-	r.do(n.kube.RemoveStep())
+	r.addSteps(n.identifyByBMCStep())
+	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.drain.Step(n.returnGate.CanReinstall))
+	r.addSteps(outage.MayGoDownStep())
+	r.addSteps(n.backupBeforeErasing)
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.drain.CheckCordoned, outage.Recheck))
+	r.addSteps(n.kube.RemoveStep())
 
 	// Install the new system.
-	r.do(n.params.SetStep())
-	r.do(n.bmc.NetworkBootStep(n.returns.CanReinstall))
-	r.do(n.armWhileOffStep(mayErase))
-	r.do(n.restart.NetworkPowerOnStep(step.All(mayErase, n.params.CheckArmed)))
-	r.do(n.restart.BootScriptStep())
-	r.do(n.restart.WaitSteps()...)
-	w.returnToService(&r)
-	w.cleanUp(&r)
+	r.addSteps(n.params.SetStep())
+	r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+	r.addSteps(n.armWhileOffStep(mayErase))
+	r.addSteps(n.restart.NetworkPowerOnStep(step.All(mayErase, n.params.CheckArmed)))
+	r.addSteps(n.restart.BootScriptStep())
+	r.addSteps(n.restart.WaitSteps()...)
+	w.addReturnSteps(&r)
+	w.addCleanupSteps(&r)
 	return r
 }
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
-func (w worker) finishRebuild() (r runbook) {
-	r.do(w.node.machine.IdentifyStep())
-	w.returnToService(&r)
-	r.do(w.node.kube.UncordonLeftStep())
+func (w workerRunbooks) planFinishRebuild() (r runbook) {
+	r.addSteps(w.node.machine.IdentifyStep())
+	w.addReturnSteps(&r)
+	r.addSteps(w.node.kube.UncordonLeftStep())
 	return r
 }
 
-func (w worker) returnToService(r *runbook) {
+func (w workerRunbooks) addReturnSteps(r *runbook) {
 	n := w.node
-	r.do(n.params.DisarmStep("disarm"))
-	r.do(n.kube.RejoinStep())
-	r.do(n.files.RestoreSteps()...)
-	r.do(n.services.AfterReturnSteps()...)
-	r.do(n.docs.Steps()...)
+	r.addSteps(n.params.DisarmStep("disarm"))
+	r.addSteps(n.kube.RejoinStep())
+	r.addSteps(n.files.RestoreSteps()...)
+	r.addSteps(n.services.AfterReturnSteps()...)
+	r.addSteps(n.docs.Steps()...)
 	n.addValidation(r)
-	r.do(n.outage.IsBackStep())
-	r.do(n.files.FinishStep())
+	r.addSteps(n.outage.IsBackStep())
+	r.addSteps(n.files.FinishStep())
 }
 
-func (w worker) cleanUp(r *runbook) {
+func (w workerRunbooks) addCleanupSteps(r *runbook) {
 	n := w.node
-	r.atEnd(n.params.DisarmStep("final-disarm"))
-	r.atEnd(n.restart.HostKeyAtEndSteps()...)
-	r.atEnd(n.kube.UncordonAfterRebuildStep(n.drain.Outage, n.disks.MayHaveErased))
-	r.atEnd(n.bmc.AtEndStep())
+	r.addFinally(n.params.DisarmStep("final-disarm"))
+	r.addFinally(n.restart.HostKeyAtEndSteps()...)
+	r.addFinally(n.kube.UncordonAfterRebuildStep(n.drain.Outage, n.disks.MayHaveErased))
+	r.addFinally(n.bmc.AtEndStep())
 }
 
-func (w worker) preRebuild() (r runbook) {
-	r.do(w.node.services.BeforeDrainSteps(w.node.outage)...)
+func (w workerRunbooks) planPreRebuild() (r runbook) {
+	r.addSteps(w.node.services.BeforeDrainSteps(w.node.outage)...)
 	return r
 }
 
-func (w worker) prepareEtcd() (r runbook) {
-	r.do(noOpStep("etcd-member", w.node.machine.Node.Name+" is a worker, and no member of etcd"))
+func (w workerRunbooks) planPrepareEtcd() (r runbook) {
+	r.addSteps(noOpStep("etcd-member", w.node.machine.Node.Name+" is a worker, and not a member of etcd"))
 	return r
 }
 
-func (w worker) wipe() (r runbook) {
+func (w workerRunbooks) planWipe() (r runbook) {
 	n := w.node
-	mayErase := step.All(n.returns.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged, n.outage.Recheck,
+	mayErase := step.All(n.returnGate.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged, n.outage.Recheck,
 		step.EndDryRun, n.checkSaved)
-	r.checkAtPlanning(n.outage.CouldGoDown, n.returns.CanReinstall)
+	r.checkAtPlanning(n.outage.CouldGoDown, n.returnGate.CanReinstall)
 
-	r.do(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	r.do(n.outage.MayGoDownStep())
-	r.do(n.backupBeforeErasing)
-	r.do(n.bmc.CheckStep("bmc-check", mayErase))
-	r.do(n.disks.WipeStep(mayErase))
-	r.do(n.params.ArmStep())
+	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.addSteps(n.outage.MayGoDownStep())
+	r.addSteps(n.backupBeforeErasing)
+	r.addSteps(n.bmc.CheckStep("bmc-check", mayErase))
+	r.addSteps(n.disks.WipeStep(mayErase))
+	r.addSteps(n.params.ArmStep())
 
-	r.atEnd(n.bmc.AtEndStep())
+	r.addFinally(n.bmc.AtEndStep())
 	return r
 }
 
-func (w worker) postRebuildKube() (r runbook) {
+func (w workerRunbooks) planPostRebuildKube() (r runbook) {
 	n := w.node
-	r.do(n.kube.RejoinStep())
-	r.do(n.services.AfterReturnSteps()...)
-	r.do(n.outage.IsBackStep())
-	r.do(n.files.FinishStep())
-	r.do(n.kube.UncordonLeftStep())
+	r.addSteps(n.kube.RejoinStep())
+	r.addSteps(n.services.AfterReturnSteps()...)
+	r.addSteps(n.outage.IsBackStep())
+	r.addSteps(n.files.FinishStep())
+	r.addSteps(n.kube.UncordonLeftStep())
 	return r
 }

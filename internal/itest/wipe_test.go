@@ -184,7 +184,7 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 		},
 		"of a Ceph OSD": {
 			before: func(t *testing.T, n *node, _ []loop) { n.plugDisk(t, ceph(t, n)) },
-			says:   `carries "ceph_bluestore", which is not of this node's own installation`,
+			says:   `carries "ceph_bluestore", which does not belong to this node's own installation`,
 		},
 		"of two file systems": {
 			before: func(t *testing.T, n *node, _ []loop) {
@@ -199,7 +199,7 @@ func TestWipeRefusesLoopDevices(t *testing.T) {
 				writeToImage(t, n.imagePath("two.img"), 1024, super)
 				n.addDisk(t, "two.img")
 			},
-			says: `carries "ambivalent", which is not of this node's own installation`,
+			says: `carries "ambivalent", which does not belong to this node's own installation`,
 		},
 		"unreadable": { // to blkid, such a disk is blank
 			before: func(t *testing.T, n *node, _ []loop) { require.NoError(t, os.Truncate(n.imagePath("c.img"), 0)) },

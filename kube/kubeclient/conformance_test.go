@@ -115,9 +115,9 @@ func runRebuildChecks(t *testing.T, c *kubeclient.Client) {
 	require.NoError(t, err)
 	require.NotEmpty(t, images)
 	for name, look := range map[string]func() (bool, string, error){
-		"etcd":     func() (bool, string, error) { return services.EtcdPodsNow(ctx, c) },
-		"postgres": func() (bool, string, error) { return services.PostgresNow(ctx, c) },
-		"key pods": func() (bool, string, error) { return services.KeyPodsNow(ctx, c, "ncn-w001") },
+		"etcd":     func() (bool, string, error) { return services.CheckEtcdPods(ctx, c) },
+		"postgres": func() (bool, string, error) { return services.CheckPostgres(ctx, c) },
+		"key pods": func() (bool, string, error) { return services.CheckKeyPods(ctx, c, "ncn-w001") },
 	} {
 		ok, why, err := look()
 		require.NoError(t, err, name)

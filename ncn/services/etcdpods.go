@@ -14,48 +14,48 @@ import (
 )
 
 const (
-	defaultContainer = "kubectl.kubernetes.io/default-container"
-	etcdClusterLabel = "etcd_cluster"
-	etcdDefaultSize  = 3 // size of an EtcdCluster without spec.size
-	servicesSpace    = "services"
+	defaultContainer  = "kubectl.kubernetes.io/default-container"
+	etcdClusterLabel  = "etcd_cluster"
+	etcdDefaultSize   = 3 // size of an EtcdCluster without spec.size
+	servicesNamespace = "services"
 )
 
-// EtcdPods waits until the etcd clusters that run in pods are complete: see [EtcdPodsNow]. The deadline is 15 minutes, or
+// WaitForEtcdPods waits until the etcd clusters that run in pods are complete: see [CheckEtcdPods]. The deadline is 15 minutes, or
 // [WithTimeout]. Errors: Invalid (nil api), Timeout (names the incomplete clusters and the pods that are not ready), and the
 // errors of api.
-func EtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
-	const op = "services.EtcdPods"
-	if err := needAPI(op, api == nil); err != nil {
+func WaitForEtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
+	const op = "services.WaitForEtcdPods"
+	if err := checkAPIArg(op, api == nil); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(etcdPods(ctx, api, gather(opts)), op, "")
+	return lifecycle.Wrap(waitForEtcdPods(ctx, api, newOptions(opts)), op, "")
 }
 
-func etcdPods(ctx context.Context, api kube.API, o options) error {
-	return until(ctx, o, "the etcd clusters in pods", "see kubectl get pods -A -l app=etcd -o wide, and repair these first",
-		func(ctx context.Context) (bool, string, error) { return etcdPodsNow(ctx, api, o) })
+func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
+	return waitUntil(ctx, o, "the etcd clusters in pods", "see kubectl get pods -A -l app=etcd -o wide, and repair these first",
+		func(ctx context.Context) (bool, string, error) { return checkEtcdPods(ctx, api, o) })
 }
 
-// EtcdPodsNow reports whether the etcd clusters that run in pods are complete, and why not:
+// CheckEtcdPods reports whether the etcd clusters that run in pods are complete, and why not:
 //   - every pod with the label app=etcd, or whose default container is "etcd", runs, is ready and is not being deleted;
 //     finished pods are ignored;
 //   - every EtcdCluster (etcd.database.coreos.com/v1beta2) called cray-… in the namespace services has as many such pods,
 //     labelled etcd_cluster=<its name>, as its spec.size (default: 3).
 //
-// A Kubernetes cluster without such pods and EtcdClusters passes. Option: [Without].
+// A Kubernetes cluster without such pods and EtcdClusters passes. Option: [IgnoreFaultsOf].
 // Errors: Invalid (nil api), and the errors of api.
-func EtcdPodsNow(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
-	const op = "services.EtcdPodsNow"
-	if err := needAPI(op, api == nil); err != nil {
+func CheckEtcdPods(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
+	const op = "services.CheckEtcdPods"
+	if err := checkAPIArg(op, api == nil); err != nil {
 		return false, "", err
 	}
-	ok, why, err = etcdPodsNow(ctx, api, gather(opts))
+	ok, why, err = checkEtcdPods(ctx, api, newOptions(opts))
 	return ok, why, lifecycle.Wrap(err, op, "")
 }
 
-func etcdPodsNow(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
-	clusters, err := anyObjects(ctx, api, kube.ObjectQuery{
-		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters", Namespace: servicesSpace,
+func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
+	clusters, err := listOptionalObjects(ctx, api, kube.ObjectQuery{
+		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters", Namespace: servicesNamespace,
 	})
 	if err != nil {
 		return false, "", err
@@ -86,14 +86,14 @@ func etcdPodsNow(ctx context.Context, api kube.API, o options) (ok bool, why str
 			bad = append(bad, fmt.Sprintf("EtcdCluster %s has %d of %d pods running", c.Name, n, size))
 		}
 	}
-	return len(bad) == 0, most(bad), nil
+	return len(bad) == 0, joinReasons(bad), nil
 }
 
 // groupEtcdPods returns the etcd pods by the name of their EtcdCluster, or else by controller.
 func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 	groups := map[string][]kube.Pod{}
 	for _, p := range pods {
-		labelled := p.Namespace == servicesSpace && p.Labels[etcdClusterLabel] != ""
+		labelled := p.Namespace == servicesNamespace && p.Labels[etcdClusterLabel] != ""
 		if p.Finished() || !labelled && p.Labels["app"] != "etcd" && p.Annotations[defaultContainer] != "etcd" {
 			continue
 		}
@@ -110,13 +110,13 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 
 // countEtcdPods counts the members of one cluster that run or are exempt, and describes the others.
 func countEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
-	mayLackOne := exempt.out && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.is(p.Node) })
+	mayLackOne := exempt.out && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.matchesNode(p.Node) })
 	if mayLackOne {
 		count++
 	}
 	for _, p := range pods {
-		switch ok, why := serving(p); {
-		case ok || exempt.is(p.Node):
+		switch ok, why := isPodServing(p); {
+		case ok || exempt.matchesNode(p.Node):
 			count++
 		case p.Node == "" && mayLackOne:
 			mayLackOne = false
@@ -142,8 +142,8 @@ func etcdSize(o kube.Object) (int, error) {
 	return *c.Spec.Size, nil
 }
 
-// anyObjects lists the objects of a resource, or none if the cluster does not have the resource.
-func anyObjects(ctx context.Context, api kube.Objects, q kube.ObjectQuery) ([]kube.Object, error) {
+// listOptionalObjects lists the objects of a resource, or none if the cluster does not have the resource.
+func listOptionalObjects(ctx context.Context, api kube.Objects, q kube.ObjectQuery) ([]kube.Object, error) {
 	list, err := api.Objects(ctx, q)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, nil

@@ -21,15 +21,18 @@ func TestEtcdPods(t *testing.T) {
 		"complete":       {func(*workerSite) {}, ""},
 		"none at all":    {func(s *workerSite) { s.pods = nil; clear(s.objects) }, ""},
 		"no such kind":   {func(s *workerSite) { clear(s.objects) }, ""},
-		"its own size":   {func(s *workerSite) { s.etcdCluster("cray-hbtd-etcd", &five) }, ""},
-		"not the site's": {func(s *workerSite) { s.etcdCluster("mine", &two); s.pod("mine-0").Labels = nil }, ""},
-		"pending":        {func(s *workerSite) { s.pod("cray-bos-etcd-0").Phase = kube.Pending }, "cray-bos-etcd-0 on ncn-w001 is Pending"},
-		"not ready":      {func(s *workerSite) { s.pod("cray-bos-etcd-0").Conditions = workerReady("False") }, "cray-bos-etcd-0 on ncn-w001 is not ready"},
-		"going":          {func(s *workerSite) { s.pod("cray-bos-etcd-0").Deleting = time.Unix(1, 0) }, "is being deleted"},
-		"one finished":   {func(s *workerSite) { s.pod("cray-bos-etcd-0").Phase = kube.Failed }, "cray-bos-etcd has 2 of 3 pods running"},
-		"one too few":    {func(s *workerSite) { s.etcdCluster("cray-hbtd-etcd", &five); s.pod("cray-hbtd-etcd-4").Labels = nil }, "cray-hbtd-etcd has 4 of 5"},
-		"all gone":       {func(s *workerSite) { s.pods = nil }, "cray-bos-etcd has 0 of 3"},
-		"elsewhere":      {func(s *workerSite) { s.pod("cray-bos-etcd-0").Namespace = "other" }, "2 of 3"},
+		"its own size":   {func(s *workerSite) { s.addEtcdCluster("cray-hbtd-etcd", &five) }, ""},
+		"not the site's": {func(s *workerSite) { s.addEtcdCluster("mine", &two); s.findPod("mine-0").Labels = nil }, ""},
+		"pending":        {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Pending }, "cray-bos-etcd-0 on ncn-w001 is Pending"},
+		"not ready":      {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Conditions = workerReady("False") }, "cray-bos-etcd-0 on ncn-w001 is not ready"},
+		"going":          {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Deleting = time.Unix(1, 0) }, "is being deleted"},
+		"one finished":   {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Phase = kube.Failed }, "cray-bos-etcd has 2 of 3 pods running"},
+		"one too few": {func(s *workerSite) {
+			s.addEtcdCluster("cray-hbtd-etcd", &five)
+			s.findPod("cray-hbtd-etcd-4").Labels = nil
+		}, "cray-hbtd-etcd has 4 of 5"},
+		"all gone":  {func(s *workerSite) { s.pods = nil }, "cray-bos-etcd has 0 of 3"},
+		"elsewhere": {func(s *workerSite) { s.findPod("cray-bos-etcd-0").Namespace = "other" }, "2 of 3"},
 		"by annotation": {func(s *workerSite) {
 			p := workerPod("services", "cray-bss-bitnami-etcd-0", "ncn-w003", nil)
 			p.Annotations["kubectl.kubernetes.io/default-container"] = "etcd"
@@ -42,7 +45,7 @@ func TestEtcdPods(t *testing.T) {
 			s.pods = append(s.pods, p)
 		}, ""},
 		"many": {func(s *workerSite) {
-			s.etcdCluster("cray-hbtd-etcd", &five)
+			s.addEtcdCluster("cray-hbtd-etcd", &five)
 			for i := range s.pods {
 				s.pods[i].Phase = kube.Pending
 			}
@@ -51,7 +54,7 @@ func TestEtcdPods(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s, _ := newWorkerSite()
 			tt.spoil(s)
-			ok, why, err := services.EtcdPodsNow(t.Context(), s)
+			ok, why, err := services.CheckEtcdPods(t.Context(), s)
 			require.NoError(t, err)
 			require.Equal(t, tt.says == "", ok, why)
 			require.Contains(t, why, tt.says)
@@ -61,18 +64,18 @@ func TestEtcdPods(t *testing.T) {
 
 func TestEtcdPodsErrors(t *testing.T) {
 	s, _ := newWorkerSite()
-	s.object("", "v1beta2", "etcdclusters", "services", "cray-odd", nil, map[string]any{"spec": "x"})
-	_, _, err := services.EtcdPodsNow(t.Context(), s)
+	s.putObject("", "v1beta2", "etcdclusters", "services", "cray-odd", nil, map[string]any{"spec": "x"})
+	_, _, err := services.CheckEtcdPods(t.Context(), s)
 	require.ErrorContains(t, err, "services/cray-odd cannot be read")
 
 	s.fails = lifecycle.Errorf(lifecycle.Denied, "toy", "", "no")
-	_, _, err = services.EtcdPodsNow(t.Context(), s)
+	_, _, err = services.CheckEtcdPods(t.Context(), s)
 	require.ErrorIs(t, err, lifecycle.Denied)
-	require.ErrorIs(t, services.EtcdPods(t.Context(), s), lifecycle.Denied)
+	require.ErrorIs(t, services.WaitForEtcdPods(t.Context(), s), lifecycle.Denied)
 
-	_, _, err = services.EtcdPodsNow(t.Context(), nil)
+	_, _, err = services.CheckEtcdPods(t.Context(), nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorIs(t, services.EtcdPods(t.Context(), nil), lifecycle.Invalid)
+	require.ErrorIs(t, services.WaitForEtcdPods(t.Context(), nil), lifecycle.Invalid)
 }
 
 // A server that is down for a while is asked again; the wait has its deadline and names what is missing.
@@ -80,14 +83,14 @@ func TestEtcdPodsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newWorkerSite()
 		s.fails = lifecycle.Errorf(lifecycle.Unavailable, "toy", "", "restarting")
-		s.later(time.Minute, func() { s.fails = nil })
+		s.scheduleChange(time.Minute, func() { s.fails = nil })
 		start := time.Now()
-		require.NoError(t, services.EtcdPods(t.Context(), s))
+		require.NoError(t, services.WaitForEtcdPods(t.Context(), s))
 		require.Equal(t, time.Minute, time.Since(start))
 
-		s.pod("cray-bos-etcd-0").Phase = kube.Pending
+		s.findPod("cray-bos-etcd-0").Phase = kube.Pending
 		start = time.Now()
-		err := services.EtcdPods(t.Context(), s)
+		err := services.WaitForEtcdPods(t.Context(), s)
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "cray-bos-etcd-0 on ncn-w001 is Pending")
 		require.ErrorContains(t, err, "kubectl get pods")

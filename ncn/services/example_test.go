@@ -8,10 +8,10 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-func ExamplePostgresNow() {
+func ExampleCheckPostgres() {
 	site, _ := newWorkerSite()
-	site.pgPublishes(2, map[string]any{"timeline": 6})
-	healthy, why, err := services.PostgresNow(context.Background(), site)
+	site.setMemberStatus(2, map[string]any{"timeline": 6})
+	healthy, why, err := services.CheckPostgres(context.Background(), site)
 	fmt.Println(healthy, err)
 	fmt.Println(why)
 	// Output:
@@ -29,31 +29,31 @@ func ExamplePullImages() {
 	// Output: <nil> [artifactory.example.com/sonatype/nexus3:3.38.0-1 docker.io/library/busybox]
 }
 
-func ExampleEtcdPodsNow() {
+func ExampleCheckEtcdPods() {
 	site, _ := newWorkerSite()
-	site.pod("cray-bos-etcd-1").Phase = kube.Pending
-	_, why, _ := services.EtcdPodsNow(context.Background(), site)
+	site.findPod("cray-bos-etcd-1").Phase = kube.Pending
+	_, why, _ := services.CheckEtcdPods(context.Background(), site)
 	fmt.Println(why)
 	// Output: services/cray-bos-etcd-1 on ncn-w002 is Pending; EtcdCluster cray-bos-etcd has 2 of 3 pods running
 }
 
-func ExampleKeyPods() {
+func ExampleWaitForKeyPods() {
 	site, _ := newWorkerSite()
-	fmt.Println(services.KeyPods(context.Background(), site, "ncn-w001"))
+	fmt.Println(services.WaitForKeyPods(context.Background(), site, "ncn-w001"))
 	// Output: <nil>
 }
 
-func ExampleConfigured() {
+func ExampleWaitUntilConfigured() {
 	site, _ := newWorkerSite()
-	fmt.Println(services.Configured(context.Background(), site, "x3000c0s7b0n0"))
+	fmt.Println(services.WaitUntilConfigured(context.Background(), site, "x3000c0s7b0n0"))
 	// Output: <nil>
 }
 
-func ExampleProject() {
+func ExampleRestoreProjector() {
 	site, _ := newWorkerSite()
 	ctx := context.Background()
-	before, _ := services.RememberProjections(ctx, site, "ncn-w001")
+	before, _ := services.ReadProjections(ctx, site, "ncn-w001")
 	site.projectors = nil // the node was rebuilt
-	fmt.Println(services.Project(ctx, site, before), site.asked)
+	fmt.Println(services.RestoreProjector(ctx, site, before), site.asked)
 	// Output: <nil> [ncn-w001]
 }

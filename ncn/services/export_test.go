@@ -4,7 +4,7 @@ package services
 var (
 	CheckImage      = checkImage
 	ParseImages     = parseImages
-	ReconfiguredNow = reconfiguredNow
+	ReconfiguredNow = checkReconfigured
 )
 
 // PublishedMember is what was understood of a member's status annotation.

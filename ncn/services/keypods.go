@@ -9,34 +9,34 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// KeyPods waits until the etcd and speaker pods on a node have started: see [KeyPodsNow]. The deadline is 15 minutes, or
+// WaitForKeyPods waits until the etcd and speaker pods on a node have started: see [CheckKeyPods]. The deadline is 15 minutes, or
 // [WithTimeout]. Errors: Invalid (nil api, bad name), Timeout (names the pods that have not started), and the errors of api.
-func KeyPods(ctx context.Context, api kube.API, node string, opts ...Option) error {
-	const op = "services.KeyPods"
-	if err := needNode(op, api == nil, node); err != nil {
+func WaitForKeyPods(ctx context.Context, api kube.API, node string, opts ...Option) error {
+	const op = "services.WaitForKeyPods"
+	if err := checkNodeArgs(op, api == nil, node); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(keyPods(ctx, api, node, gather(opts)), op, node)
+	return lifecycle.Wrap(waitForKeyPods(ctx, api, node, newOptions(opts)), op, node)
 }
 
-func keyPods(ctx context.Context, api kube.Pods, node string, o options) error {
-	return until(ctx, o, "the etcd and speaker pods on "+node,
+func waitForKeyPods(ctx context.Context, api kube.Pods, node string, o options) error {
+	return waitUntil(ctx, o, "the etcd and speaker pods on "+node,
 		"see kubectl get pods -A -o wide --field-selector spec.nodeName="+node,
-		func(ctx context.Context) (bool, string, error) { return keyPodsNow(ctx, api, node) })
+		func(ctx context.Context) (bool, string, error) { return checkKeyPods(ctx, api, node) })
 }
 
-// KeyPodsNow reports whether all pods on a node with "etcd" or "speaker" in their names are ready or have succeeded, and why
+// CheckKeyPods reports whether all pods on a node with "etcd" or "speaker" in their names are ready or have succeeded, and why
 // not. A node without such pods passes. Errors: Invalid (nil api, bad name), and the errors of api.
-func KeyPodsNow(ctx context.Context, api kube.API, node string) (ok bool, why string, err error) {
-	const op = "services.KeyPodsNow"
-	if err := needNode(op, api == nil, node); err != nil {
+func CheckKeyPods(ctx context.Context, api kube.API, node string) (ok bool, why string, err error) {
+	const op = "services.CheckKeyPods"
+	if err := checkNodeArgs(op, api == nil, node); err != nil {
 		return false, "", err
 	}
-	ok, why, err = keyPodsNow(ctx, api, node)
+	ok, why, err = checkKeyPods(ctx, api, node)
 	return ok, why, lifecycle.Wrap(err, op, node)
 }
 
-func keyPodsNow(ctx context.Context, api kube.Pods, node string) (ok bool, why string, err error) {
+func checkKeyPods(ctx context.Context, api kube.Pods, node string) (ok bool, why string, err error) {
 	list, err := api.Pods(ctx, kube.PodQuery{Node: node})
 	if err != nil {
 		return false, "", err
@@ -47,15 +47,15 @@ func keyPodsNow(ctx context.Context, api kube.Pods, node string) (ok bool, why s
 		if !key || p.Phase == kube.Succeeded {
 			continue
 		}
-		if ok, why := serving(p); !ok {
+		if ok, why := isPodServing(p); !ok {
 			bad = append(bad, why)
 		}
 	}
-	return len(bad) == 0, most(bad), nil
+	return len(bad) == 0, joinReasons(bad), nil
 }
 
-// serving reports whether a pod runs, is ready, and is not being deleted. why names the pod.
-func serving(p kube.Pod) (ok bool, why string) {
+// isPodServing reports whether a pod runs, is ready, and is not being deleted. why names the pod.
+func isPodServing(p kube.Pod) (ok bool, why string) {
 	name := p.Ref().String()
 	if p.Node != "" {
 		name += " on " + p.Node
@@ -72,14 +72,14 @@ func serving(p kube.Pod) (ok bool, why string) {
 	return true, ""
 }
 
-func needNode(op string, missing bool, node string) error {
-	if err := needAPI(op, missing); err != nil {
+func checkNodeArgs(op string, missing bool, node string) error {
+	if err := checkAPIArg(op, missing); err != nil {
 		return err
 	}
 	return lifecycle.Wrap(lifecycle.CheckName(node), op, "")
 }
 
-func needAPI(op string, missing bool) error {
+func checkAPIArg(op string, missing bool) error {
 	if missing {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the Kubernetes API is nil; give one, such as kubeclient.New(…)")
 	}

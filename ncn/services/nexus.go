@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	nexusSpace   = "nexus"
-	nexusList    = "cray-precache-images"
-	nexusKey     = "images_to_cache"
-	pullTimeout  = 10 * time.Minute // for one image on one node
-	pullAtOnce   = 8                // nodes
-	referenceMax = 1024             // bytes
+	nexusNamespace     = "nexus"
+	precacheConfigMap  = "cray-precache-images"
+	precacheKey        = "images_to_cache"
+	pullTimeout        = 10 * time.Minute // for one image on one node
+	maxConcurrentPulls = 8                // nodes
+	maxReferenceLength = 1024             // bytes
 )
 
 // NexusImages returns the images that Nexus, the site's registry, needs to start. While Nexus is down, a node cannot pull them,
@@ -36,22 +36,22 @@ const (
 // Errors: Invalid (nil api, malformed image reference), NotFound (no config map, or no image in it), and the errors of api.
 func NexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 	const op = "services.NexusImages"
-	if err := needAPI(op, api == nil); err != nil {
+	if err := checkAPIArg(op, api == nil); err != nil {
 		return nil, err
 	}
-	images, err := nexusImages(ctx, api)
+	images, err := readNexusImages(ctx, api)
 	return images, lifecycle.Wrap(err, op, "")
 }
 
-func nexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
-	const name = nexusSpace + "/" + nexusList
-	list, err := api.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: nexusSpace, Name: nexusList})
+func readNexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
+	const name = nexusNamespace + "/" + precacheConfigMap
+	list, err := api.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: nexusNamespace, Name: precacheConfigMap})
 	if err == nil && len(list) == 0 {
 		err = lifecycle.NotFound
 	}
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "",
-			"config map %s, which lists the images that Nexus needs, is not there; deploy cray-precache-images", name)
+			"config map %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
 	}
 	if err != nil {
 		return nil, err
@@ -62,13 +62,13 @@ func nexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 	if err := json.Unmarshal(list[0].JSON, &m); err != nil {
 		return nil, fmt.Errorf("config map %s cannot be read: %w", name, err)
 	}
-	images, err := parseImages(m.Data[nexusKey])
+	images, err := parseImages(m.Data[precacheKey])
 	if err != nil {
-		return nil, fmt.Errorf("config map %s, %s: %w; correct it", name, nexusKey, err)
+		return nil, fmt.Errorf("config map %s, %s: %w; correct it", name, precacheKey, err)
 	}
 	if len(images) == 0 {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "",
-			"config map %s has no image in %s; deploy cray-precache-images again", name, nexusKey)
+			"config map %s has no image in %s; deploy cray-precache-images again", name, precacheKey)
 	}
 	return images, nil
 }
@@ -88,14 +88,14 @@ func parseImages(text string) ([]string, error) {
 	return images, nil
 }
 
-// reference is an image reference: [host[:port]/]path[:tag][@digest] (OCI distribution specification, "Pulling manifests").
-var reference = regexp.MustCompile(`^(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?(?::[0-9]{1,5})?/)?` +
+// imageReferencePattern is an image reference: [host[:port]/]path[:tag][@digest] (OCI distribution specification, "Pulling manifests").
+var imageReferencePattern = regexp.MustCompile(`^(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*[A-Za-z0-9])?(?::[0-9]{1,5})?/)?` +
 	`[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*(?:/[a-z0-9]+(?:(?:[._]|__|-+)[a-z0-9]+)*)*` +
 	`(?::[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?` +
 	`(?:@[a-z0-9]+(?:[+._-][a-z0-9]+)*:[A-Za-z0-9=_-]{32,})?$`)
 
 func checkImage(image string) error {
-	if len(image) <= referenceMax && reference.MatchString(image) {
+	if len(image) <= maxReferenceLength && imageReferencePattern.MatchString(image) {
 		return nil
 	}
 	return lifecycle.Errorf(lifecycle.Invalid, "", "",
@@ -116,7 +116,7 @@ func checkImage(image string) error {
 // The final error names the node, the image and the reason of each failed pull.
 func PullImages(ctx context.Context, w Worker, images []string) error {
 	const op = "services.PullImages"
-	err := w.check(transport{"Exec", w.Exec == nil}, transport{"Inventory", w.Inventory == nil})
+	err := w.validate(transport{"Exec", w.Exec == nil}, transport{"Inventory", w.Inventory == nil})
 	if err == nil {
 		err = pullImages(ctx, w, images)
 	}
@@ -132,7 +132,7 @@ func pullImages(ctx context.Context, w Worker, images []string) error {
 			return err
 		}
 	}
-	others, err := otherWorkers(ctx, w)
+	others, err := listOtherWorkers(ctx, w)
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func pullImages(ctx context.Context, w Worker, images []string) error {
 			return fmt.Errorf("worker %s of the cluster is not in the inventory; add it: %w", n.Name, err)
 		}
 	}
-	failed := pullAll(ctx, w.Exec, workers, images)
+	failed := pullOnAllNodes(ctx, w.Exec, workers, images)
 	if ctx.Err() != nil {
 		return fmt.Errorf("stopped while pulling the images of Nexus: %w", ctx.Err())
 	}
@@ -176,16 +176,16 @@ func (l *pullLog) selectMissing(ctx context.Context, w Worker, workers []kube.No
 	if len(missing) == len(workers) {
 		return workers, nil
 	}
-	nexus, err := w.API.Pods(ctx, kube.PodQuery{Namespace: nexusSpace, Node: w.Node.Name, Labels: "app=nexus"})
+	nexus, err := w.API.Pods(ctx, kube.PodQuery{Namespace: nexusNamespace, Node: w.Node.Name, Labels: "app=nexus"})
 	if len(nexus.Pods) > 0 {
 		return workers, err
 	}
 	return missing, err
 }
 
-// pullAll pulls on several nodes at a time, and returns the errors of each node. pullAll notifies observers from
+// pullOnAllNodes pulls on several nodes at a time, and returns the errors of each node. pullOnAllNodes notifies observers from
 // the caller's goroutine, as they require.
-func pullAll(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node, images []string) [][]error {
+func pullOnAllNodes(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node, images []string) [][]error {
 	var (
 		pulling sync.WaitGroup
 		failed  = make([][]error, len(nodes))
@@ -196,10 +196,10 @@ func pullAll(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node,
 		next <- i
 	}
 	close(next)
-	for range min(pullAtOnce, len(nodes)) {
+	for range min(maxConcurrentPulls, len(nodes)) {
 		pulling.Go(func() {
 			for i := range next {
-				failed[i] = pullOn(ctx, exec, nodes[i], images, told)
+				failed[i] = pullOnNode(ctx, exec, nodes[i], images, told)
 			}
 		})
 	}
@@ -213,8 +213,8 @@ func pullAll(ctx context.Context, exec lifecycle.Runner, nodes []lifecycle.Node,
 	return failed
 }
 
-// otherWorkers returns the workers that could take Nexus while w.Node is away.
-func otherWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
+// listOtherWorkers returns the workers that could take Nexus while w.Node is away.
+func listOtherWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
 	nodes, err := w.API.Nodes(ctx)
 	if err != nil {
 		return nil, err
@@ -227,30 +227,30 @@ func otherWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
 		if n.Name == w.Node.Name || n.IsControlPlane() {
 			continue
 		}
-		if why := unfitFor(n); why != "" {
+		if why := whyUnschedulable(n); why != "" {
 			unfit = append(unfit, n.Name+" "+why)
 			continue
 		}
 		workers = append(workers, n)
 	}
 	if len(workers) == 0 {
-		alone, err := onlyWorker(ctx, w)
+		alone, err := isOnlyWorker(ctx, w)
 		if alone || err != nil {
 			return nil, err
 		}
 		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
 			"no other worker can take Nexus while %s is away (%s); bring one back first", w.Node.Name,
-			cmp.Or(most(unfit), "none is in Kubernetes"))
+			cmp.Or(joinReasons(unfit), "none is in Kubernetes"))
 	}
 	if len(unfit) > 0 {
-		lifecycle.Notify(ctx, "the images of Nexus", "not pulled where it cannot start: "+most(unfit))
+		lifecycle.Notify(ctx, "the images of Nexus", "not pulled where it cannot start: "+joinReasons(unfit))
 	}
 	return workers, nil
 }
 
-// onlyWorker reports whether w.Node is the site's only worker. Nexus then has to wait for w.Node, and no image needs to be
+// isOnlyWorker reports whether w.Node is the site's only worker. Nexus then has to wait for w.Node, and no image needs to be
 // pulled.
-func onlyWorker(ctx context.Context, w Worker) (bool, error) {
+func isOnlyWorker(ctx context.Context, w Worker) (bool, error) {
 	nodes, err := w.Inventory.Nodes(ctx)
 	others := slices.ContainsFunc(nodes, func(n lifecycle.Node) bool {
 		return n.Role == lifecycle.Worker && n.Name != w.Node.Name
@@ -258,7 +258,7 @@ func onlyWorker(ctx context.Context, w Worker) (bool, error) {
 	return err == nil && !others, err
 }
 
-func unfitFor(n kube.Node) (why string) {
+func whyUnschedulable(n kube.Node) (why string) {
 	ready, why := n.Ready()
 	switch {
 	case !ready:
@@ -271,21 +271,21 @@ func unfitFor(n kube.Node) (why string) {
 	return ""
 }
 
-// pullOn pulls the images on one node, one after the other.
-func pullOn(ctx context.Context, exec lifecycle.Runner, node lifecycle.Node, images []string, told chan<- string) (failed []error) {
+// pullOnNode pulls the images on one node, one after the other.
+func pullOnNode(ctx context.Context, exec lifecycle.Runner, node lifecycle.Node, images []string, told chan<- string) (failed []error) {
 	for _, image := range images {
 		if ctx.Err() != nil {
 			return failed
 		}
 		told <- node.Name + " pulls " + image
-		if err := guard.Call("the pull", func() error { return pull(ctx, exec, node, image) }); err != nil {
+		if err := guard.Call("the pull", func() error { return pullImage(ctx, exec, node, image) }); err != nil {
 			failed = append(failed, err)
 		}
 	}
 	return failed
 }
 
-func pull(ctx context.Context, exec lifecycle.Runner, node lifecycle.Node, image string) error {
+func pullImage(ctx context.Context, exec lifecycle.Runner, node lifecycle.Node, image string) error {
 	ctx, cancel := context.WithTimeout(ctx, pullTimeout)
 	defer cancel()
 	_, err := exec.Run(ctx, node, pullImageCommand(image))
@@ -301,17 +301,17 @@ func pull(ctx context.Context, exec lifecycle.Runner, node lifecycle.Node, image
 		kind, said = lifecycle.KindOf(ctx.Err()), fmt.Sprintf("not done after %v", pullTimeout)
 	}
 	return &lifecycle.Error{Op: "ncn.pull-image", Host: node.Name, Kind: kind,
-		Err: &pullError{image: image, said: said, err: err}}
+		Err: &pullError{image: image, reason: said, err: err}}
 }
 
 // pullError is a failed pull: a short text for the operator, and the cause for Unwrap.
 type pullError struct {
-	image, said string
-	err         error
+	image, reason string
+	err           error
 }
 
 func (e *pullError) Error() string {
-	return "cannot pull " + e.image + ": " + e.said + "; try crictl pull " + e.image + " there"
+	return "cannot pull " + e.image + ": " + e.reason + "; try crictl pull " + e.image + " there"
 }
 func (e *pullError) Unwrap() error { return e.err }
 

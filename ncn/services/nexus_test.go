@@ -34,7 +34,7 @@ func TestNexusImages(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, _ := newWorkerSite()
-			s.object("", "v1", "configmaps", "nexus", "cray-precache-images", nil, map[string]any{
+			s.putObject("", "v1", "configmaps", "nexus", "cray-precache-images", nil, map[string]any{
 				"data": map[string]string{"images_to_cache": tt.text},
 			})
 			got, err := services.NexusImages(t.Context(), s)

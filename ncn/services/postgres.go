@@ -30,20 +30,20 @@ const (
 )
 
 // WaitForPostgres waits until every Postgres cluster is healthy: see [CheckPostgres]. The deadline is 15 minutes, or [WithTimeout]. WaitForPostgres restarts nothing. Errors: Invalid (nil api), Timeout (names the unhealthy clusters and the reasons), and the errors of api.
-func Postgres(ctx context.Context, api kube.API, opts ...Option) error {
-	const op = "services.Postgres"
-	if err := needAPI(op, api == nil); err != nil {
+func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
+	const op = "services.WaitForPostgres"
+	if err := checkAPIArg(op, api == nil); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(postgres(ctx, api, gather(opts)), op, "")
+	return lifecycle.Wrap(waitForPostgres(ctx, api, newOptions(opts)), op, "")
 }
 
-func postgres(ctx context.Context, api kube.API, o options) error {
-	return until(ctx, o, "the Postgres clusters", "see kubectl get postgresql -A, and patronictl list in a pod of the cluster",
-		func(ctx context.Context) (bool, string, error) { return postgresNow(ctx, api, o) })
+func waitForPostgres(ctx context.Context, api kube.API, o options) error {
+	return waitUntil(ctx, o, "the Postgres clusters", "see kubectl get postgresql -A, and patronictl list in a pod of the cluster",
+		func(ctx context.Context) (bool, string, error) { return checkPostgres(ctx, api, o) })
 }
 
-// PostgresNow reports whether every Postgres cluster (postgresqls, acid.zalan.do/v1) is healthy, and why not. The check uses
+// CheckPostgres reports whether every Postgres cluster (postgresqls, acid.zalan.do/v1) is healthy, and why not. The check uses
 // the state that the members publish through Patroni, because a running pod may have an unhealthy database:
 //   - the operator's status (status.PostgresClusterStatus) is Running or Updating;
 //   - the leader record names a leader that is one of the members, and was renewed less than twice its ttl ago (twice, because
@@ -55,17 +55,17 @@ func postgres(ctx context.Context, api kube.API, o options) error {
 //   - all of them are on the leader's timeline, and at most 16 MiB of write-ahead log behind it.
 //
 // A cluster of 0 instances is switched off, and is ignored. A site without Postgres clusters passes. Errors: Invalid (nil api),
-// and the errors of api. Option: [Without].
-func PostgresNow(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
-	const op = "services.PostgresNow"
-	if err := needAPI(op, api == nil); err != nil {
+// and the errors of api. Option: [IgnoreFaultsOf].
+func CheckPostgres(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
+	const op = "services.CheckPostgres"
+	if err := checkAPIArg(op, api == nil); err != nil {
 		return false, "", err
 	}
-	ok, why, err = postgresNow(ctx, api, gather(opts))
+	ok, why, err = checkPostgres(ctx, api, newOptions(opts))
 	return ok, why, lifecycle.Wrap(err, op, "")
 }
 
-func postgresNow(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
+func checkPostgres(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
 	clusters, err := listPostgres(ctx, api)
 	if err != nil || len(clusters) == 0 {
 		return err == nil, "", err
@@ -76,15 +76,15 @@ func postgresNow(ctx context.Context, api kube.API, o options) (ok bool, why str
 	}
 	var bad []string
 	for _, c := range clusters {
-		if why := c.unhealthy(time.Now()); why != "" && !c.isHealthyWithout(exempt, time.Now()) {
+		if why := c.whyUnhealthy(time.Now()); why != "" && !c.isHealthyWithout(exempt, time.Now()) {
 			bad = append(bad, c.String()+": "+why)
 		}
 	}
-	return len(bad) == 0, most(bad), nil
+	return len(bad) == 0, joinReasons(bad), nil
 }
 
 func listPostgres(ctx context.Context, api kube.API) ([]pgCluster, error) {
-	objects, err := anyObjects(ctx, api, kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
+	objects, err := listOptionalObjects(ctx, api, kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
 	if err != nil || len(objects) == 0 {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func readPostgres(ctx context.Context, api kube.Objects, o kube.Object, pods []k
 			c.members = append(c.members, readMember(p))
 		}
 	}
-	record, resource, err := leaderRecord(ctx, api, o.Meta)
+	record, resource, err := readLeaderRecord(ctx, api, o.Meta)
 	c.namespace, c.name = o.Namespace, o.Name
 	c.record, c.labels, c.resource = record.Annotations, record.Labels, resource
 	return c, err
@@ -161,7 +161,7 @@ func readPostgres(ctx context.Context, api kube.Objects, o kube.Object, pods []k
 
 func readMember(p kube.Pod) pgMember {
 	m := pgMember{name: p.Name, node: p.Node}
-	m.alive, m.why = serving(p)
+	m.alive, m.why = isPodServing(p)
 	status, err := parseMember(p.Annotations[patroniStatus])
 	if err != nil {
 		m.alive, m.why = false, p.Name+": "+err.Error()
@@ -184,15 +184,15 @@ func parseMember(text string) (pgStatus, error) {
 	return s, nil
 }
 
-// leaderRecord returns the object in which Patroni records the leader, and its resource, if any.
-func leaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta, string, error) {
+// readLeaderRecord returns the object in which Patroni records the leader, and its resource, if any.
+func readLeaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta, string, error) {
 	for _, q := range []kube.ObjectQuery{
 		{Resource: "endpoints", Name: m.Name},
 		{Resource: "configmaps", Name: m.Name + "-leader"},
 		{Resource: "configmaps", Name: m.Name},
 	} {
 		q.Version, q.Namespace = "v1", m.Namespace
-		list, err := anyObjects(ctx, api, q)
+		list, err := listOptionalObjects(ctx, api, q)
 		if err != nil {
 			return kube.Meta{}, "", err
 		}
@@ -207,36 +207,36 @@ func leaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta
 	return kube.Meta{}, "", nil
 }
 
-// unhealthy returns why the cluster is unhealthy, or "".
-func (c pgCluster) unhealthy(now time.Time) string {
+// whyUnhealthy returns why the cluster is unhealthy, or "".
+func (c pgCluster) whyUnhealthy(now time.Time) string {
 	if c.instances == 0 {
 		return ""
 	}
 	if c.status != "Running" && c.status != "Updating" {
 		return fmt.Sprintf("the operator says %q, want Running", c.status)
 	}
-	if why := fresh(c.record, now); why != "" {
+	if why := whyLeaderRecordStale(c.record, now); why != "" {
 		return why
 	}
-	leader, why := c.leader()
+	leader, why := c.findLeader()
 	if why != "" {
 		return why
 	}
-	if why := c.incomplete(); why != "" {
+	if why := c.describeMissingMembers(); why != "" {
 		return why
 	}
-	return c.behind(leader)
+	return c.describeLaggingReplicas(leader)
 }
 
 // isHealthyWithout reports whether the exempt node explains all faults of the cluster.
 func (c pgCluster) isHealthyWithout(exempt exemptNode, now time.Time) bool {
 	rest, leader := c, c.recordedLeader()
 	rest.members = slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
-		return exempt.is(m.node) && (m.name != leader.name || !m.runs())
+		return exempt.matchesNode(m.node) && (m.name != leader.name || !m.isRunning())
 	})
 	rest.instances -= len(c.members) - len(rest.members)
-	scheduled := c.count(func(m pgMember) bool { return m.node != "" })
-	if exempt.out && scheduled < c.instances && c.count(func(m pgMember) bool { return exempt.is(m.node) }) == 0 {
+	scheduled := c.countMembers(func(m pgMember) bool { return m.node != "" })
+	if exempt.out && scheduled < c.instances && c.countMembers(func(m pgMember) bool { return exempt.matchesNode(m.node) }) == 0 {
 		rest.instances--
 	}
 	switch {
@@ -244,13 +244,13 @@ func (c pgCluster) isHealthyWithout(exempt exemptNode, now time.Time) bool {
 		return false
 	case rest.instances <= 0:
 		return true
-	case exempt.is(leader.node) && !leader.runs():
+	case exempt.matchesNode(leader.node) && !leader.isRunning():
 		// A leader outlives its kubelet. The replicas can take over if they have its data.
-		return rest.incomplete() == "" && rest.behind(leader) == ""
-	case c.status == "SyncFailed" && c.incomplete() != "": // the operator cannot reach the member
+		return rest.describeMissingMembers() == "" && rest.describeLaggingReplicas(leader) == ""
+	case c.status == "SyncFailed" && c.describeMissingMembers() != "": // the operator cannot reach the member
 		rest.status = "Running"
 	}
-	return rest.unhealthy(now) == ""
+	return rest.whyUnhealthy(now) == ""
 }
 
 // recordedLeader returns the member that the leader record names, or the zero pgMember.
@@ -263,7 +263,7 @@ func (c pgCluster) recordedLeader() pgMember {
 	return pgMember{}
 }
 
-func (c pgCluster) count(match func(pgMember) bool) (n int) {
+func (c pgCluster) countMembers(match func(pgMember) bool) (n int) {
 	for _, m := range c.members {
 		if match(m) {
 			n++
@@ -272,8 +272,8 @@ func (c pgCluster) count(match func(pgMember) bool) (n int) {
 	return n
 }
 
-// fresh returns why a leader record is missing, malformed or outdated, or "".
-func fresh(record map[string]string, now time.Time) string {
+// whyLeaderRecordStale returns why a leader record is missing, malformed or outdated, or "".
+func whyLeaderRecordStale(record map[string]string, now time.Time) string {
 	if record[patroniLeader] == "" {
 		return "it has no leader"
 	}
@@ -290,13 +290,13 @@ func fresh(record map[string]string, now time.Time) string {
 	case age > allowed:
 		return fmt.Sprintf("leader %s has not renewed its record since %s (ttl %d s)", record[patroniLeader], record[patroniRenewed], ttl)
 	case age < -allowed:
-		return fmt.Sprintf("leader %s renewed its record at %s, which is in the future; put the clocks right", record[patroniLeader], record[patroniRenewed])
+		return fmt.Sprintf("leader %s renewed its record at %s, which is in the future; synchronize the clocks", record[patroniLeader], record[patroniRenewed])
 	}
 	return ""
 }
 
-// leader returns the member that leads, or why that is not clear.
-func (c pgCluster) leader() (pgMember, string) {
+// findLeader returns the member that leads, or why that is not clear.
+func (c pgCluster) findLeader() (pgMember, string) {
 	named := c.record[patroniLeader]
 	var leading []string
 	for _, m := range c.members {
@@ -307,11 +307,11 @@ func (c pgCluster) leader() (pgMember, string) {
 	at := slices.IndexFunc(c.members, func(m pgMember) bool { return m.name == named })
 	switch {
 	case at < 0:
-		return pgMember{}, "leader " + named + " is none of its members"
+		return pgMember{}, "leader " + named + " is not one of its members"
 	case len(leading) > 1:
 		return pgMember{}, "it has more than one leader: " + strings.Join(leading, ", ")
 	case !c.members[at].alive:
-		return pgMember{}, "its leader cannot be judged: " + c.members[at].why
+		return pgMember{}, "the state of its leader is unknown: " + c.members[at].why
 	case len(leading) == 0:
 		return pgMember{}, fmt.Sprintf("leader %s says that its role is %.40q", named, c.members[at].Role)
 	case leading[0] != named:
@@ -321,14 +321,14 @@ func (c pgCluster) leader() (pgMember, string) {
 }
 
 // describeMissingMembers describes the members that are missing, or returns "".
-func (c pgCluster) incomplete() string {
+func (c pgCluster) describeMissingMembers() string {
 	running := 0
 	var not []string
 	for _, m := range c.members {
 		switch {
 		case !m.alive:
 			not = append(not, m.why)
-		case !m.runs():
+		case !m.isRunning():
 			not = append(not, fmt.Sprintf("%s is %.40q", m.name, m.State))
 		default:
 			running++
@@ -337,34 +337,36 @@ func (c pgCluster) incomplete() string {
 	if running >= c.instances {
 		return ""
 	}
-	return strings.TrimSuffix(fmt.Sprintf("%d of %d members are running; %s", running, c.instances, most(not)), "; ")
+	return strings.TrimSuffix(fmt.Sprintf("%d of %d members are running; %s", running, c.instances, joinReasons(not)), "; ")
 }
 
-func (m pgMember) runs() bool { return m.alive && (m.State == "running" || m.State == "streaming") }
+func (m pgMember) isRunning() bool {
+	return m.alive && (m.State == "running" || m.State == "streaming")
+}
 
 // describeLaggingReplicas describes the running replicas that do not follow the leader, or returns "".
-func (c pgCluster) behind(leader pgMember) string {
-	at, why := c.position(leader)
+func (c pgCluster) describeLaggingReplicas(leader pgMember) string {
+	at, why := c.leaderWALPosition(leader)
 	if why != "" {
 		return why
 	}
 	var bad []string
 	for _, m := range c.members {
 		switch {
-		case m.name == leader.name || !m.runs():
+		case m.name == leader.name || !m.isRunning():
 		case m.Timeline == 0 || m.Timeline != leader.Timeline:
 			bad = append(bad, fmt.Sprintf("%s is on timeline %d, and the leader on %d", m.name, m.Timeline, leader.Timeline))
 		case m.Location == nil:
-			bad = append(bad, m.name+" does not tell how far it is")
+			bad = append(bad, m.name+" does not report its WAL position")
 		case at-*m.Location > maxLag:
-			bad = append(bad, fmt.Sprintf("%s is %d bytes behind the leader, at most %d are fine", m.name, at-*m.Location, maxLag))
+			bad = append(bad, fmt.Sprintf("%s is %d bytes behind the leader, the limit is %d", m.name, at-*m.Location, maxLag))
 		}
 	}
-	return most(bad)
+	return joinReasons(bad)
 }
 
 // leaderWALPosition returns the leader's position in the write-ahead log, in bytes.
-func (c pgCluster) position(leader pgMember) (int64, string) {
+func (c pgCluster) leaderWALPosition(leader pgMember) (int64, string) {
 	if text, ok := c.record[patroniOptime]; ok {
 		at, err := strconv.ParseInt(text, 10, 64)
 		if err != nil || at < 0 {
@@ -373,7 +375,7 @@ func (c pgCluster) position(leader pgMember) (int64, string) {
 		return at, ""
 	}
 	if leader.Location == nil {
-		return 0, "leader " + leader.name + " does not tell how far it is"
+		return 0, "leader " + leader.name + " does not report its WAL position"
 	}
 	return *leader.Location, ""
 }

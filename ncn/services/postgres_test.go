@@ -20,10 +20,10 @@ const (
 	pgAt   = 5 << 30 // where its write-ahead log is
 )
 
-// postgres adds a healthy cluster whose member 0 leads.
-func (s *workerSite) postgres(namespace, name string, members int) {
-	s.object("acid.zalan.do", "v1", "postgresqls", namespace, name, nil, pgBody("Running", members))
-	s.object("", "v1", "endpoints", namespace, name, pgRecord(name+"-0", time.Now()), map[string]any{})
+// addPostgres adds a healthy cluster whose member 0 leads.
+func (s *workerSite) addPostgres(namespace, name string, members int) {
+	s.putObject("acid.zalan.do", "v1", "postgresqls", namespace, name, nil, pgBody("Running", members))
+	s.putObject("", "v1", "endpoints", namespace, name, pgRecord(name+"-0", time.Now()), map[string]any{})
 	for i := range members {
 		p := workerPod(namespace, fmt.Sprintf("%s-%d", name, i), fmt.Sprintf("ncn-w%03d", i%3+1),
 			map[string]string{"application": "spilo", "cluster-name": name})
@@ -66,19 +66,19 @@ func pgStatus(change map[string]any) string {
 	return string(text)
 }
 
-// pgPublishes changes what a member publishes; the rest is as a replica's.
-func (s *workerSite) pgPublishes(member int, change map[string]any) {
+// setMemberStatus changes what a member publishes; the rest is as a replica's.
+func (s *workerSite) setMemberStatus(member int, change map[string]any) {
 	full := map[string]any{"role": "replica"}
 	for k, v := range change {
 		full[k] = v
 	}
-	s.pod(fmt.Sprintf("%s-%d", pgName, member)).Annotations["status"] = pgStatus(full)
+	s.findPod(fmt.Sprintf("%s-%d", pgName, member)).Annotations["status"] = pgStatus(full)
 }
 
-// pgRecordIs replaces the leader record.
-func (s *workerSite) pgRecordIs(resource, name string, annotations map[string]string) {
-	s.object("", "v1", "endpoints", "services", pgName, nil, map[string]any{})
-	s.object("", "v1", resource, "services", name, annotations, map[string]any{})
+// setLeaderRecord replaces the leader record.
+func (s *workerSite) setLeaderRecord(resource, name string, annotations map[string]string) {
+	s.putObject("", "v1", "endpoints", "services", pgName, nil, map[string]any{})
+	s.putObject("", "v1", resource, "services", name, annotations, map[string]any{})
 }
 
 func TestPostgres(t *testing.T) {
@@ -93,20 +93,20 @@ func TestPostgres(t *testing.T) {
 		return r
 	}
 	endpoints := func(r map[string]string) func(*workerSite) {
-		return func(s *workerSite) { s.pgRecordIs("endpoints", pgName, r) }
+		return func(s *workerSite) { s.setLeaderRecord("endpoints", pgName, r) }
 	}
 	publishes := func(member int, change map[string]any) func(*workerSite) {
-		return func(s *workerSite) { s.pgPublishes(member, change) }
+		return func(s *workerSite) { s.setMemberStatus(member, change) }
 	}
 	status := func(status string, n int) func(*workerSite) {
 		return func(s *workerSite) {
 			s.objects = map[kube.ObjectQuery][]kube.Object{}
-			s.object("", "v1", "endpoints", "services", pgName, ago(0), nil)
-			s.object("", "v1", "postgresqls", "services", pgName, nil, pgBody(status, n))
+			s.putObject("", "v1", "endpoints", "services", pgName, ago(0), nil)
+			s.putObject("", "v1", "postgresqls", "services", pgName, nil, pgBody(status, n))
 		}
 	}
 	pod := func(member int, change func(*kube.Pod)) func(*workerSite) {
-		return func(s *workerSite) { change(s.pod(fmt.Sprintf("%s-%d", pgName, member))) }
+		return func(s *workerSite) { change(s.findPod(fmt.Sprintf("%s-%d", pgName, member))) }
 	}
 	for name, tt := range map[string]struct {
 		spoil func(*workerSite)
@@ -114,8 +114,8 @@ func TestPostgres(t *testing.T) {
 	}{
 		"healthy":              {func(*workerSite) {}, ""},
 		"no clusters":          {func(s *workerSite) { clear(s.objects) }, ""},
-		"two clusters":         {func(s *workerSite) { s.postgres("sma", "sma-postgres", 2) }, ""},
-		"of one name":          {func(s *workerSite) { s.postgres("other", pgName, 2) }, ""},
+		"two clusters":         {func(s *workerSite) { s.addPostgres("sma", "sma-postgres", 2) }, ""},
+		"of one name":          {func(s *workerSite) { s.addPostgres("other", pgName, 2) }, ""},
 		"updating":             {status("Updating", 3), ""},
 		"create failed":        {status("CreateFailed", 3), `services/cray-sls-postgres: the operator says "CreateFailed"`},
 		"no status":            {status("", 3), `the operator says ""`},
@@ -132,7 +132,7 @@ func TestPostgres(t *testing.T) {
 		"ttl overflows":        {endpoints(with("ttl", "9999999999")), "the ttl"},
 		"ttl of zero":          {endpoints(with("ttl", "0")), "the ttl"},
 		"time is none":         {endpoints(with("renewTime", "now")), `renewed at "now"`},
-		"leader is a stranger": {endpoints(with("leader", "cray-bss-postgres-0")), "leader cray-bss-postgres-0 is none of its members"},
+		"leader is a stranger": {endpoints(with("leader", "cray-bss-postgres-0")), "leader cray-bss-postgres-0 is not one of its members"},
 		"leader is another":    {endpoints(with("leader", pgName+"-1")), "leader cray-sls-postgres-1 is named, but cray-sls-postgres-0 leads"},
 		"two leaders":          {publishes(1, map[string]any{"role": "master"}), "more than one leader: cray-sls-postgres-0, cray-sls-postgres-1"},
 		"two, of two versions": {publishes(1, map[string]any{"role": "primary"}), "more than one leader"},
@@ -140,7 +140,7 @@ func TestPostgres(t *testing.T) {
 		"Patroni 4":            {publishes(0, map[string]any{"role": "primary"}), ""},
 		"of a standby":         {publishes(0, map[string]any{"role": "standby_leader"}), ""},
 		"leader is starting":   {publishes(0, map[string]any{"role": "master", "state": "starting"}), `cray-sls-postgres-0 is "starting"`},
-		"leader's status":      {pod(0, func(p *kube.Pod) { p.Annotations["status"] = "[" }), "its leader cannot be judged: cray-sls-postgres-0: its status annotation cannot be read"},
+		"leader's status":      {pod(0, func(p *kube.Pod) { p.Annotations["status"] = "[" }), "the state of its leader is unknown: cray-sls-postgres-0: its status annotation cannot be read"},
 		"streaming":            {publishes(1, map[string]any{"state": "streaming"}), ""},
 		"a member missing":     {pod(2, func(p *kube.Pod) { p.Labels = nil }), "2 of 3 members are running"},
 		"a member stopped":     {publishes(2, map[string]any{"state": "stopped"}), `cray-sls-postgres-2 is "stopped"`},
@@ -150,17 +150,17 @@ func TestPostgres(t *testing.T) {
 		"its pod is gone":      {pod(1, func(p *kube.Pod) { p.Phase = kube.Failed }), "2 of 3 members are running"},
 		"its node is lost":     {pod(1, func(p *kube.Pod) { p.Conditions = workerReady("False") }), "cray-sls-postgres-1 on ncn-w002 is not ready"},
 		"it is going":          {pod(1, func(p *kube.Pod) { p.Deleting = time.Unix(1, 0) }), "is being deleted"},
-		"a lost leader leads":  {pod(0, func(p *kube.Pod) { p.Conditions = workerReady("False") }), "its leader cannot be judged: services/cray-sls-postgres-0 on ncn-w001 is not ready"},
+		"a lost leader leads":  {pod(0, func(p *kube.Pod) { p.Conditions = workerReady("False") }), "the state of its leader is unknown: services/cray-sls-postgres-0 on ncn-w001 is not ready"},
 		"16 MiB behind":        {publishes(1, map[string]any{"xlog_location": pgAt - 16<<20}), ""},
 		"lag":                  {publishes(1, map[string]any{"xlog_location": pgAt - 16<<20 - 1}), "cray-sls-postgres-1 is 16777217 bytes behind the leader"},
 		"ahead of the record":  {publishes(1, map[string]any{"xlog_location": pgAt + 64<<20}), ""},
-		"unknown position":     {publishes(1, map[string]any{"xlog_location": nil}), "cray-sls-postgres-1 does not tell how far it is"},
+		"unknown position":     {publishes(1, map[string]any{"xlog_location": nil}), "cray-sls-postgres-1 does not report its WAL position"},
 		"negative position":    {publishes(1, map[string]any{"xlog_location": -1}), "a position is negative"},
 		"old timeline":         {publishes(1, map[string]any{"timeline": 6}), "cray-sls-postgres-1 is on timeline 6, and the leader on 7"},
 		"unknown timeline":     {publishes(1, map[string]any{"timeline": nil}), "cray-sls-postgres-1 is on timeline 0"},
 		"no timelines": {func(s *workerSite) {
 			for i, role := range []string{"master", "replica", "replica"} {
-				s.pgPublishes(i, map[string]any{"role": role, "timeline": nil})
+				s.setMemberStatus(i, map[string]any{"role": role, "timeline": nil})
 			}
 		}, "is on timeline 0"},
 		"the old leader's pod": {func(s *workerSite) {
@@ -177,27 +177,27 @@ func TestPostgres(t *testing.T) {
 		"no optime":      {endpoints(with("optime", "")), ""},
 		"no position of the leader": {func(s *workerSite) {
 			endpoints(with("optime", ""))(s)
-			s.pgPublishes(0, map[string]any{"role": "master", "xlog_location": nil})
-		}, "leader cray-sls-postgres-0 does not tell"},
-		"in <name>-leader":        {func(s *workerSite) { s.pgRecordIs("configmaps", pgName+"-leader", ago(0)) }, ""},
-		"in a config map":         {func(s *workerSite) { s.pgRecordIs("configmaps", pgName, ago(0)) }, ""},
-		"expired in a config map": {func(s *workerSite) { s.pgRecordIs("configmaps", pgName+"-leader", ago(time.Hour)) }, "has not renewed"},
+			s.setMemberStatus(0, map[string]any{"role": "master", "xlog_location": nil})
+		}, "leader cray-sls-postgres-0 does not report"},
+		"in <name>-leader":        {func(s *workerSite) { s.setLeaderRecord("configmaps", pgName+"-leader", ago(0)) }, ""},
+		"in a config map":         {func(s *workerSite) { s.setLeaderRecord("configmaps", pgName, ago(0)) }, ""},
+		"expired in a config map": {func(s *workerSite) { s.setLeaderRecord("configmaps", pgName+"-leader", ago(time.Hour)) }, "has not renewed"},
 		"an old record elsewhere": {func(s *workerSite) {
-			s.pgRecordIs("configmaps", pgName+"-leader", ago(0))
+			s.setLeaderRecord("configmaps", pgName+"-leader", ago(0))
 			endpoints(with("leader", ""))(s)
 		}, "it has no leader"},
 		"two sick clusters": {func(s *workerSite) {
-			s.postgres("sma", "sma-postgres", 2)
-			s.pod("sma-postgres-1").Annotations["status"] = pgStatus(map[string]any{"role": "replica", "timeline": 1})
-			s.pgPublishes(2, map[string]any{"state": "crashed"})
+			s.addPostgres("sma", "sma-postgres", 2)
+			s.findPod("sma-postgres-1").Annotations["status"] = pgStatus(map[string]any{"role": "replica", "timeline": 1})
+			s.setMemberStatus(2, map[string]any{"state": "crashed"})
 		}, "sma/sma-postgres: sma-postgres-1 is on timeline 1"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &workerSite{objects: map[kube.ObjectQuery][]kube.Object{}}
-				s.postgres("services", pgName, 3)
+				s.addPostgres("services", pgName, 3)
 				tt.spoil(s)
-				ok, why, err := services.PostgresNow(t.Context(), s)
+				ok, why, err := services.CheckPostgres(t.Context(), s)
 				require.NoError(t, err)
 				require.Equal(t, tt.says == "", ok, why)
 				require.Contains(t, why, tt.says)
@@ -208,35 +208,35 @@ func TestPostgres(t *testing.T) {
 
 func TestPostgresErrors(t *testing.T) {
 	s := &workerSite{objects: map[kube.ObjectQuery][]kube.Object{}}
-	s.object("", "v1", "postgresqls", "services", "odd", nil, map[string]any{"spec": 1})
-	_, _, err := services.PostgresNow(t.Context(), s)
+	s.putObject("", "v1", "postgresqls", "services", "odd", nil, map[string]any{"spec": 1})
+	_, _, err := services.CheckPostgres(t.Context(), s)
 	require.ErrorContains(t, err, "postgresql services/odd cannot be read")
 
 	s.fails = lifecycle.Errorf(lifecycle.Denied, "toy", "", "no")
-	require.ErrorIs(t, services.Postgres(t.Context(), s), lifecycle.Denied)
-	_, _, err = services.PostgresNow(t.Context(), nil)
+	require.ErrorIs(t, services.WaitForPostgres(t.Context(), s), lifecycle.Denied)
+	_, _, err = services.CheckPostgres(t.Context(), nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorIs(t, services.Postgres(t.Context(), nil), lifecycle.Invalid)
+	require.ErrorIs(t, services.WaitForPostgres(t.Context(), nil), lifecycle.Invalid)
 }
 
 // The wait looks again while a failover goes on, and its end names the cluster.
 func TestPostgresWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &workerSite{objects: map[kube.ObjectQuery][]kube.Object{}}
-		s.postgres("services", pgName, 3)
+		s.addPostgres("services", pgName, 3)
 		start := time.Now()
-		err := services.Postgres(t.Context(), s, services.WithTimeout(5*time.Minute)) // nobody renews the record
+		err := services.WaitForPostgres(t.Context(), s, services.WithTimeout(5*time.Minute)) // nobody renews the record
 		require.NoError(t, err)
 		require.Zero(t, time.Since(start))
 
 		time.Sleep(2 * time.Minute)
-		err = services.Postgres(t.Context(), s, services.WithTimeout(5*time.Minute))
+		err = services.WaitForPostgres(t.Context(), s, services.WithTimeout(5*time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "services/cray-sls-postgres: leader cray-sls-postgres-0 has not renewed its record")
 		require.ErrorContains(t, err, "patronictl")
 
-		s.later(time.Minute, func() { s.pgRecordIs("endpoints", pgName, pgRecord(pgName+"-0", time.Now())) })
-		require.NoError(t, services.Postgres(t.Context(), s))
+		s.scheduleChange(time.Minute, func() { s.setLeaderRecord("endpoints", pgName, pgRecord(pgName+"-0", time.Now())) })
+		require.NoError(t, services.WaitForPostgres(t.Context(), s))
 	})
 }
 

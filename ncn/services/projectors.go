@@ -17,49 +17,49 @@ type Projections struct {
 	Had  bool   `json:"had"`
 }
 
-// RememberProjections reads whether a node projects content. Had is false when the site has no such service (NotFound), or when
+// ReadProjections reads whether a node projects content. Had is false when the site has no such service (NotFound), or when
 // the node's projector has no pod. Errors: Invalid (nil cps, bad name), and the other errors of cps.
-func RememberProjections(ctx context.Context, cps Projection, node string) (Projections, error) {
-	const op = "services.RememberProjections"
-	if err := needCPS(op, cps, node); err != nil {
+func ReadProjections(ctx context.Context, cps Projection, node string) (Projections, error) {
+	const op = "services.ReadProjections"
+	if err := checkCPSArgs(op, cps, node); err != nil {
 		return Projections{}, err
 	}
-	p, err := rememberProjections(ctx, cps, node)
+	p, err := readProjections(ctx, cps, node)
 	return p, lifecycle.Wrap(err, op, node)
 }
 
-func rememberProjections(ctx context.Context, cps Projection, node string) (Projections, error) {
-	list, err := projectors(ctx, cps, node)
+func readProjections(ctx context.Context, cps Projection, node string) (Projections, error) {
+	list, err := listProjectors(ctx, cps, node)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return Projections{}, err
 	}
 	return Projections{Node: node, Had: len(list) > 0}, nil
 }
 
-// Projected reports whether all projectors on a node are running again, and why not. A node that had no projector passes.
+// CheckProjected reports whether all projectors on a node are running again, and why not. A node that had no projector passes.
 // Errors: Invalid (nil cps, bad name), and the errors of cps, including NotFound.
-func Projected(ctx context.Context, cps Projection, p Projections) (ok bool, why string, err error) {
-	const op = "services.Projected"
+func CheckProjected(ctx context.Context, cps Projection, p Projections) (ok bool, why string, err error) {
+	const op = "services.CheckProjected"
 	if !p.Had {
 		return true, "", nil
 	}
-	if err := needCPS(op, cps, p.Node); err != nil {
+	if err := checkCPSArgs(op, cps, p.Node); err != nil {
 		return false, "", err
 	}
-	ok, why, err = projected(ctx, cps, p)
+	ok, why, err = checkProjected(ctx, cps, p)
 	return ok, why, lifecycle.Wrap(err, op, p.Node)
 }
 
-func projected(ctx context.Context, cps Projection, p Projections) (ok bool, why string, err error) {
-	list, err := projectors(ctx, cps, p.Node)
+func checkProjected(ctx context.Context, cps Projection, p Projections) (ok bool, why string, err error) {
+	list, err := listProjectors(ctx, cps, p.Node)
 	if err != nil {
 		return false, "", err
 	}
-	ok, why = running(list, p.Node)
+	ok, why = areProjectorsRunning(list, p.Node)
 	return ok, why, nil
 }
 
-func running(list []Projector, node string) (ok bool, why string) {
+func areProjectorsRunning(list []Projector, node string) (ok bool, why string) {
 	if len(list) == 0 {
 		return false, "there is no projector on " + node + " yet"
 	}
@@ -69,31 +69,31 @@ func running(list []Projector, node string) (ok bool, why string) {
 			bad = append(bad, fmt.Sprintf("projector %s is %q", r.Pod, r.State))
 		}
 	}
-	return len(bad) == 0, most(bad)
+	return len(bad) == 0, joinReasons(bad)
 }
 
 // RestoreProjector restores the projector of a node, and waits until the projector runs. If a projector still exists, RestoreProjector only waits. If the node had no projector before, it does nothing. The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil cps, bad name), Timeout (names the projectors that are not running), and the errors of cps.
-func Project(ctx context.Context, cps Projection, p Projections, opts ...Option) error {
-	const op = "services.Project"
+func RestoreProjector(ctx context.Context, cps Projection, p Projections, opts ...Option) error {
+	const op = "services.RestoreProjector"
 	if !p.Had {
 		return nil
 	}
-	if err := needCPS(op, cps, p.Node); err != nil {
+	if err := checkCPSArgs(op, cps, p.Node); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(project(ctx, cps, p, gather(opts)), op, p.Node)
+	return lifecycle.Wrap(restoreProjector(ctx, cps, p, newOptions(opts)), op, p.Node)
 }
 
-func project(ctx context.Context, cps Projection, p Projections, o options) error {
+func restoreProjector(ctx context.Context, cps Projection, p Projections, o options) error {
 	asked := false
-	return until(ctx, o, "the projector on "+p.Node, "see cray cps deployment list --nodes "+p.Node,
+	return waitUntil(ctx, o, "the projector on "+p.Node, "see cray cps deployment list --nodes "+p.Node,
 		func(ctx context.Context) (bool, string, error) {
-			list, err := projectors(ctx, cps, p.Node)
+			list, err := listProjectors(ctx, cps, p.Node)
 			if err == nil && len(list) == 0 && !asked {
 				err = cps.Project(ctx, p.Node)
 				asked = err == nil || errors.Is(err, lifecycle.Unknown) // an Unknown request may have succeeded
 				if asked {
-					list, err = projectors(ctx, cps, p.Node)
+					list, err = listProjectors(ctx, cps, p.Node)
 				}
 			}
 			switch {
@@ -102,13 +102,13 @@ func project(ctx context.Context, cps Projection, p Projections, o options) erro
 			case err != nil:
 				return false, "", err // waitUntil retries after a temporary error
 			}
-			ok, why := running(list, p.Node)
+			ok, why := areProjectorsRunning(list, p.Node)
 			return ok, why, nil
 		})
 }
 
-// projectors returns the projectors on a node that have a pod. "NA" stands for none.
-func projectors(ctx context.Context, cps Projection, node string) ([]Projector, error) {
+// listProjectors returns the projectors on a node that have a pod. "NA" stands for none.
+func listProjectors(ctx context.Context, cps Projection, node string) ([]Projector, error) {
 	list, err := cps.Projectors(ctx, node)
 	if err != nil {
 		return nil, err
@@ -118,7 +118,7 @@ func projectors(ctx context.Context, cps Projection, node string) ([]Projector, 
 	}), nil
 }
 
-func needCPS(op string, cps Projection, node string) error {
+func checkCPSArgs(op string, cps Projection, node string) error {
 	if cps == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, node, "the projection service is nil; give one")
 	}

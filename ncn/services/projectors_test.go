@@ -25,18 +25,18 @@ func TestRememberProjections(t *testing.T) {
 		"other node": {[]services.Projector{{Node: "ncn-w0012", Pod: "p", State: "running"}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := services.RememberProjections(t.Context(), &workerSite{projectors: tt.list}, "ncn-w001")
+			got, err := services.ReadProjections(t.Context(), &workerSite{projectors: tt.list}, "ncn-w001")
 			require.NoError(t, err)
 			require.Equal(t, services.Projections{Node: "ncn-w001", Had: tt.had}, got)
 		})
 	}
-	got, err := services.RememberProjections(t.Context(), &workerSite{noProjection: true}, "ncn-w001")
+	got, err := services.ReadProjections(t.Context(), &workerSite{noProjection: true}, "ncn-w001")
 	require.NoError(t, err)
 	require.Equal(t, services.Projections{Node: "ncn-w001"}, got)
 
-	_, err = services.RememberProjections(t.Context(), &workerSite{}, "")
+	_, err = services.ReadProjections(t.Context(), &workerSite{}, "")
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, err = services.RememberProjections(t.Context(), nil, "ncn-w001")
+	_, err = services.ReadProjections(t.Context(), nil, "ncn-w001")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -53,18 +53,18 @@ func TestProjected(t *testing.T) {
 		"NA":        {[]services.Projector{{Node: "ncn-w001", Pod: "NA", State: "running"}}, "no projector on ncn-w001"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ok, why, err := services.Projected(t.Context(), &workerSite{projectors: tt.list}, had)
+			ok, why, err := services.CheckProjected(t.Context(), &workerSite{projectors: tt.list}, had)
 			require.NoError(t, err)
 			require.Equal(t, tt.says == "", ok, why)
 			require.Contains(t, why, tt.says)
 		})
 	}
-	ok, _, err := services.Projected(t.Context(), nil, services.Projections{Node: "ncn-w001"})
+	ok, _, err := services.CheckProjected(t.Context(), nil, services.Projections{Node: "ncn-w001"})
 	require.NoError(t, err)
 	require.True(t, ok)
-	_, _, err = services.Projected(t.Context(), nil, had)
+	_, _, err = services.CheckProjected(t.Context(), nil, had)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	_, _, err = services.Projected(t.Context(), &workerSite{noProjection: true}, had)
+	_, _, err = services.CheckProjected(t.Context(), &workerSite{noProjection: true}, had)
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
@@ -105,7 +105,7 @@ func TestProjectUnsure(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				tt.f.workerSite = &workerSite{}
-				err := services.Project(t.Context(), &tt.f, had)
+				err := services.RestoreProjector(t.Context(), &tt.f, had)
 				require.Equal(t, tt.calls, tt.f.calls)
 				if tt.kind == "" {
 					require.NoError(t, err)
@@ -119,9 +119,9 @@ func TestProjectUnsure(t *testing.T) {
 
 func TestProjectNothing(t *testing.T) {
 	s := &workerSite{}
-	require.NoError(t, services.Project(t.Context(), s, services.Projections{Node: "ncn-w001"}))
-	require.NoError(t, services.Project(t.Context(), nil, services.Projections{}))
-	require.ErrorIs(t, services.Project(t.Context(), nil, services.Projections{Node: "ncn-w001", Had: true}), lifecycle.Invalid)
+	require.NoError(t, services.RestoreProjector(t.Context(), s, services.Projections{Node: "ncn-w001"}))
+	require.NoError(t, services.RestoreProjector(t.Context(), nil, services.Projections{}))
+	require.ErrorIs(t, services.RestoreProjector(t.Context(), nil, services.Projections{Node: "ncn-w001", Had: true}), lifecycle.Invalid)
 	require.Empty(t, s.asked)
 }
 
@@ -129,9 +129,9 @@ func TestProjectNothing(t *testing.T) {
 func TestProjectSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &workerSite{projectors: []services.Projector{{Node: "ncn-w001", Pod: "p", State: "pending"}}}
-		s.later(2*time.Minute, func() { s.projectors[0].State = "running" })
+		s.scheduleChange(2*time.Minute, func() { s.projectors[0].State = "running" })
 		start := time.Now()
-		require.NoError(t, services.Project(t.Context(), s, services.Projections{Node: "ncn-w001", Had: true}))
+		require.NoError(t, services.RestoreProjector(t.Context(), s, services.Projections{Node: "ncn-w001", Had: true}))
 		require.GreaterOrEqual(t, time.Since(start), 2*time.Minute)
 		require.Empty(t, s.asked)
 	})

@@ -17,7 +17,7 @@ import (
 // the errors of api.
 func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string, error) {
 	const op = "services.PostgresLeadersOn"
-	if err := cmp.Or(needAPI(op, api == nil), lifecycle.CheckName(node)); err != nil {
+	if err := cmp.Or(checkAPIArg(op, api == nil), lifecycle.CheckName(node)); err != nil {
 		return nil, err
 	}
 	clusters, nodes, err := listPostgresAndNodes(ctx, api)
@@ -46,11 +46,11 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 // (names the clusters and the reasons), and the errors of the API.
 func MovePostgresLeaders(ctx context.Context, w Worker, opts ...Option) error {
 	const op = "services.MovePostgresLeaders"
-	if err := cmp.Or(needAPI(op, w.API == nil), lifecycle.CheckName(w.Node.Name)); err != nil {
+	if err := cmp.Or(checkAPIArg(op, w.API == nil), lifecycle.CheckName(w.Node.Name)); err != nil {
 		return err
 	}
 	s := switchover{api: w.API, node: w.Node.Name, requests: map[string]int{}}
-	err := until(ctx, gather(opts), "the Postgres leaders to move", "run patronictl switchover in a pod of the cluster", s.advance)
+	err := waitUntil(ctx, newOptions(opts), "the Postgres leaders to move", "run patronictl switchover in a pod of the cluster", s.pollSwitchovers)
 	return lifecycle.Wrap(err, op, w.Node.Name)
 }
 
@@ -61,8 +61,8 @@ type switchover struct {
 	requests map[string]int // number of requests sent, for each cluster that was led from the node
 }
 
-// advance requests the missing switchovers, and reports whether all are complete.
-func (s switchover) advance(ctx context.Context) (bool, string, error) {
+// pollSwitchovers requests the missing switchovers, and reports whether all are complete.
+func (s switchover) pollSwitchovers(ctx context.Context) (bool, string, error) {
 	clusters, nodes, err := listPostgresAndNodes(ctx, s.api)
 	if err != nil {
 		return false, "", err
@@ -71,25 +71,25 @@ func (s switchover) advance(ctx context.Context) (bool, string, error) {
 	for _, c := range clusters {
 		var why string
 		if c.needsSwitchover(nodes[s.node]) {
-			if why, err = s.request(ctx, c, nodes); err != nil {
+			if why, err = s.requestSwitchover(ctx, c, nodes); err != nil {
 				return false, "", err
 			}
 		} else if _, begun := s.requests[c.String()]; begun {
-			_, why = c.leader()
-			why = cmp.Or(fresh(c.record, time.Now()), why)
+			_, why = c.findLeader()
+			why = cmp.Or(whyLeaderRecordStale(c.record, time.Now()), why)
 		}
 		if why != "" {
 			pending = append(pending, c.String()+": "+why)
 		}
 	}
-	return len(pending) == 0, most(pending), nil
+	return len(pending) == 0, joinReasons(pending), nil
 }
 
-// request asks for a switchover unless one is pending, and returns the reason to wait.
-func (s switchover) request(ctx context.Context, c pgCluster, nodes map[string]kube.Node) (string, error) {
+// requestSwitchover asks for a switchover unless one is pending, and returns the reason to wait.
+func (s switchover) requestSwitchover(ctx context.Context, c pgCluster, nodes map[string]kube.Node) (string, error) {
 	sent := s.requests[c.String()]
 	s.requests[c.String()] = sent
-	candidates := c.candidates(nodes)
+	candidates := c.switchoverCandidates(nodes)
 	if len(candidates) == 0 {
 		return "no healthy replica runs on another node that is ready and not being drained", nil
 	}
@@ -107,7 +107,7 @@ func (s switchover) request(ctx context.Context, c pgCluster, nodes map[string]k
 // manual_failover). The request names the leader, so that a later leader discards it.
 func (c pgCluster) writeFailoverKey(ctx context.Context, api kube.API, candidate string) (written bool, err error) {
 	q := kube.ObjectQuery{Version: "v1", Resource: c.resource, Namespace: c.namespace, Name: c.name + "-failover"}
-	existing, err := anyObjects(ctx, api, q)
+	existing, err := listOptionalObjects(ctx, api, q)
 	if err != nil {
 		return false, err
 	}
@@ -137,16 +137,16 @@ func (c pgCluster) writeFailoverKey(ctx context.Context, api kube.API, candidate
 func (c pgCluster) needsSwitchover(n kube.Node) bool {
 	ready, _ := n.Ready()
 	return ready && c.recordedLeader().node == n.Name &&
-		c.count(func(m pgMember) bool { return m.node == n.Name }) < c.instances
+		c.countMembers(func(m pgMember) bool { return m.node == n.Name }) < c.instances
 }
 
-// candidates returns the replicas that may take over from the leader.
-func (c pgCluster) candidates(nodes map[string]kube.Node) []pgMember {
+// switchoverCandidates returns the replicas that may take over from the leader.
+func (c pgCluster) switchoverCandidates(nodes map[string]kube.Node) []pgMember {
 	leader := c.recordedLeader()
 	all := slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
 		alone := pgCluster{record: c.record, members: []pgMember{m}}
 		ready, _ := nodes[m.node].Ready()
-		return m.node == leader.node || !ready || kube.CordonedBy(nodes[m.node]) != "" || !m.runs() || alone.behind(leader) != ""
+		return m.node == leader.node || !ready || kube.CordonedBy(nodes[m.node]) != "" || !m.isRunning() || alone.describeLaggingReplicas(leader) != ""
 	})
 	uncordoned := slices.DeleteFunc(slices.Clone(all), func(m pgMember) bool { return nodes[m.node].Unschedulable })
 	if len(uncordoned) > 0 {

@@ -28,7 +28,7 @@ func moveLeaders(t *testing.T, w *fakes.Cluster, node string) error {
 
 func TestPostgresLeaderMovesToAnUncordonedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, _ := worldWorker(t)
+		w, _ := newClusterWorker(t)
 		from, cordoned := pgNode(t, w, "master"), pgNode(t, w, "replica")
 		w.Kubernetes().Cordon(cordoned, "alice")
 		names, err := services.PostgresLeadersOn(t.Context(), w.Kube(), from)
@@ -90,13 +90,13 @@ func TestWithoutAcceptsOnlyTheNodesOwnFaults(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, _ := worldWorker(t)
+				w, _ := newClusterWorker(t)
 				expect := func(want bool, without string) {
 					t.Helper()
-					ok, why, err := services.EtcdPodsNow(t.Context(), w.Kube(), services.Without(without))
+					ok, why, err := services.CheckEtcdPods(t.Context(), w.Kube(), services.IgnoreFaultsOf(without))
 					require.NoError(t, err)
 					require.Equal(t, want, ok, "etcd: %s", why)
-					ok, why, err = services.PostgresNow(t.Context(), w.Kube(), services.Without(without))
+					ok, why, err = services.CheckPostgres(t.Context(), w.Kube(), services.IgnoreFaultsOf(without))
 					require.NoError(t, err)
 					require.Equal(t, want, ok, "Postgres: %s", why)
 				}

@@ -26,8 +26,8 @@ type transport struct {
 	missing bool
 }
 
-// check returns an error if a transport is missing, or if the node is not a worker.
-func (w Worker) check(needed ...transport) error {
+// validate returns an error if a transport is missing, or if the node is not a worker.
+func (w Worker) validate(needed ...transport) error {
 	for _, t := range append([]transport{{"API", w.API == nil}}, needed...) {
 		if t.missing {
 			return lifecycle.Errorf(lifecycle.Invalid, "", "", "Worker.%s is nil; set it", t.name)
@@ -57,7 +57,7 @@ func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout =
 // WithPoll sets the polling interval. Default: 5 seconds. Values of 0 or less are ignored.
 func WithPoll(d time.Duration) Option { return func(o *options) { o.poll = max(d, 0) } }
 
-func gather(opts []Option) options {
+func newOptions(opts []Option) options {
 	var o options
 	for _, opt := range opts {
 		opt(&o)
@@ -71,11 +71,11 @@ const (
 	checkPoll    = 5 * time.Second
 )
 
-// look reports whether a condition holds now, and why not.
-type look func(context.Context) (ok bool, why string, err error)
+// conditionFunc reports whether a condition holds now, and why not.
+type conditionFunc func(context.Context) (ok bool, why string, err error)
 
 // waitUntil waits for a condition. On a timeout, it adds hint, which is advice for the operator, to the error.
-func until(ctx context.Context, o options, what, hint string, cond look) error {
+func waitUntil(ctx context.Context, o options, what, hint string, cond conditionFunc) error {
 	err := lifecycle.Wait(ctx, what, cmp.Or(o.poll, checkPoll), cmp.Or(o.timeout, checkTimeout), cond)
 	if errors.Is(err, lifecycle.Timeout) {
 		return fmt.Errorf("%w; %s", err, hint)
@@ -83,8 +83,8 @@ func until(ctx context.Context, o options, what, hint string, cond look) error {
 	return err
 }
 
-// most joins the first five reasons to one line, and counts the others.
-func most(reasons []string) string {
+// joinReasons joins the first five reasons to one line, and counts the others.
+func joinReasons(reasons []string) string {
 	const shown = 5
 	if n := len(reasons) - shown; n > 0 {
 		reasons = append(reasons[:shown:shown], fmt.Sprintf("and %d more", n))

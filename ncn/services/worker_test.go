@@ -32,7 +32,7 @@ type workerSite struct {
 	fails   error                              // of every read
 	looks   int                                // at pods
 	onLook  func(n int)                        // before a look, from 1
-	due     []workerDue
+	due     []scheduledChange
 
 	component    func() (services.Component, error)
 	projectors   []services.Projector
@@ -43,18 +43,18 @@ type workerSite struct {
 	run    func(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) error
 }
 
-// workerDue is a change that is to come. The first look after its time makes it, so that no goroutine is needed.
-type workerDue struct {
+// scheduledChange is a pending change. The first read after its time applies it, so no goroutine is needed.
+type scheduledChange struct {
 	at     time.Time
 	change func()
 }
 
-// later has change made after d.
-func (s *workerSite) later(d time.Duration, change func()) {
-	s.due = append(s.due, workerDue{time.Now().Add(d), change})
+// scheduleChange applies change after d.
+func (s *workerSite) scheduleChange(d time.Duration, change func()) {
+	s.due = append(s.due, scheduledChange{time.Now().Add(d), change})
 }
 
-func (s *workerSite) now() {
+func (s *workerSite) applyDueChanges() {
 	for len(s.due) > 0 && !time.Now().Before(s.due[0].at) {
 		s.due[0].change()
 		s.due = s.due[1:]
@@ -64,7 +64,7 @@ func (s *workerSite) now() {
 func (s *workerSite) Nodes(context.Context) ([]kube.Node, error) { return s.nodes, s.fails }
 
 func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, error) {
-	s.now()
+	s.applyDueChanges()
 	s.looks++
 	if s.onLook != nil {
 		s.onLook(s.looks)
@@ -89,7 +89,7 @@ func (s *workerSite) Pods(_ context.Context, q kube.PodQuery) (kube.PodList, err
 }
 
 func (s *workerSite) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
-	s.now()
+	s.applyDueChanges()
 	if s.fails != nil {
 		return nil, s.fails
 	}
@@ -110,7 +110,7 @@ func (s *workerSite) Component(context.Context, string) (services.Component, err
 }
 
 func (s *workerSite) Projectors(_ context.Context, nodes ...string) ([]services.Projector, error) {
-	s.now()
+	s.applyDueChanges()
 	if s.noProjection {
 		return nil, lifecycle.NotFound
 	}
@@ -159,7 +159,7 @@ const (
 )
 
 // newWorkerSite is a healthy site of three workers, of which w001 is to be rebuilt.
-func newWorkerSite() (*workerSite, rebuilt) {
+func newWorkerSite() (*workerSite, rebuiltWorker) {
 	s := &workerSite{pulled: map[string][]string{}, objects: map[kube.ObjectQuery][]kube.Object{}}
 	inventory := workerInventory{}
 	for _, name := range []string{"ncn-m001", "ncn-w001", "ncn-w002", "ncn-w003"} {
@@ -172,33 +172,33 @@ func newWorkerSite() (*workerSite, rebuilt) {
 		s.nodes = append(s.nodes, n)
 		inventory[name] = lifecycle.Node{Name: name, Role: role, XName: "x3000c0s7b0n0"}
 	}
-	s.object("", "v1", "configmaps", "nexus", "cray-precache-images", nil, map[string]any{
+	s.putObject("", "v1", "configmaps", "nexus", "cray-precache-images", nil, map[string]any{
 		"data": map[string]string{"images_to_cache": "# for Nexus\n" + workerImage + "\n\n  " + workerSidecar + "\n" + workerImage},
 	})
-	s.etcdCluster("cray-bos-etcd", nil)
-	s.postgres("services", "cray-sls-postgres", 3)
+	s.addEtcdCluster("cray-bos-etcd", nil)
+	s.addPostgres("services", "cray-sls-postgres", 3)
 	s.pods = append(s.pods, workerPod("metallb-system", "metallb-speaker-x", "ncn-w001", nil))
 	s.component = func() (services.Component, error) {
 		return services.Component{Status: services.FullyConfigured, Enabled: true, Desired: "ncn-personalization"}, nil
 	}
 	s.projectors = []services.Projector{{Node: "ncn-w001", Pod: "cray-cps-cm-pm-a", State: "running"}, {Node: "ncn-w002", Pod: "NA"}}
-	return s, rebuilt{Worker: services.Worker{API: s, Exec: s, Inventory: inventory, Node: inventory["ncn-w001"]}, CFS: s, CPS: s}
+	return s, rebuiltWorker{Worker: services.Worker{API: s, Exec: s, Inventory: inventory, Node: inventory["ncn-w001"]}, CFS: s, CPS: s}
 }
 
-// rebuilt is a worker, and the services that know it.
-type rebuilt struct {
+// rebuiltWorker is a worker under rebuild, with its services.
+type rebuiltWorker struct {
 	services.Worker
 	CFS services.Configuration // nil: not asked
 	CPS services.Projection    // nil: not asked
 }
 
-type check struct {
+type namedCheck struct {
 	name string
 	do   func() error
 }
 
-// inOrder makes the checks in the order in which a rebuild makes them, and names the first that fails.
-func inOrder(node string, checks ...check) error {
+// runChecksInOrder makes the checks in the order in which a rebuild makes them, and names the first that fails.
+func runChecksInOrder(node string, checks ...namedCheck) error {
 	for _, c := range checks {
 		if err := c.do(); err != nil {
 			return &lifecycle.Error{Host: node, Step: c.name, Kind: lifecycle.KindOf(err), Err: err}
@@ -207,9 +207,9 @@ func inOrder(node string, checks ...check) error {
 	return nil
 }
 
-func preRebuild(ctx context.Context, w rebuilt, opts ...services.Option) (p services.Projections, err error) {
-	err = inOrder(w.Node.Name,
-		check{"nexus", func() error {
+func runPreRebuildChecks(ctx context.Context, w rebuiltWorker, opts ...services.Option) (p services.Projections, err error) {
+	err = runChecksInOrder(w.Node.Name,
+		namedCheck{"nexus", func() error {
 			var images []string
 			if w.API != nil {
 				var err error
@@ -219,18 +219,18 @@ func preRebuild(ctx context.Context, w rebuilt, opts ...services.Option) (p serv
 			}
 			return services.PullImages(ctx, w.Worker, images)
 		}},
-		check{"etcd-pods", func() error { return services.EtcdPods(ctx, w.API, opts...) }},
-		check{"postgres", func() error { return services.Postgres(ctx, w.API, opts...) }},
-		check{"configuration", func() error {
+		namedCheck{"etcd-pods", func() error { return services.WaitForEtcdPods(ctx, w.API, opts...) }},
+		namedCheck{"postgres", func() error { return services.WaitForPostgres(ctx, w.API, opts...) }},
+		namedCheck{"configuration", func() error {
 			if w.CFS == nil {
 				return nil
 			}
-			return services.Configured(ctx, w.CFS, w.Node.XName, opts...)
+			return services.WaitUntilConfigured(ctx, w.CFS, w.Node.XName, opts...)
 		}},
-		check{"projections", func() (err error) {
+		namedCheck{"projections", func() (err error) {
 			p = services.Projections{Node: w.Node.Name}
 			if w.CPS != nil {
-				p, err = services.RememberProjections(ctx, w.CPS, w.Node.Name)
+				p, err = services.ReadProjections(ctx, w.CPS, w.Node.Name)
 			}
 			return err
 		}},
@@ -238,16 +238,16 @@ func preRebuild(ctx context.Context, w rebuilt, opts ...services.Option) (p serv
 	return p, err
 }
 
-func postRebuild(ctx context.Context, w rebuilt, p services.Projections, opts ...services.Option) error {
-	return inOrder(w.Node.Name,
-		check{"projections", func() error { return services.Project(ctx, w.CPS, p, opts...) }},
-		check{"configuration", func() error {
+func runPostRebuildChecks(ctx context.Context, w rebuiltWorker, p services.Projections, opts ...services.Option) error {
+	return runChecksInOrder(w.Node.Name,
+		namedCheck{"projections", func() error { return services.RestoreProjector(ctx, w.CPS, p, opts...) }},
+		namedCheck{"configuration", func() error {
 			if w.CFS == nil {
 				return nil
 			}
-			return services.Reconfigured(ctx, w.CFS, w.Node.XName, opts...)
+			return services.WaitUntilReconfigured(ctx, w.CFS, w.Node.XName, opts...)
 		}},
-		check{"key-pods", func() error { return services.KeyPods(ctx, w.API, w.Node.Name, opts...) }},
+		namedCheck{"key-pods", func() error { return services.WaitForKeyPods(ctx, w.API, w.Node.Name, opts...) }},
 	)
 }
 
@@ -262,8 +262,8 @@ func workerPod(namespace, name, node string, labels map[string]string) kube.Pod 
 	}
 }
 
-// object puts an object where a get finds it, and adds it to the lists of its resource.
-func (s *workerSite) object(_, _, resource, namespace, name string, annotations map[string]string, body any) {
+// putObject puts an object where a get finds it, and adds it to the lists of its resource.
+func (s *workerSite) putObject(_, _, resource, namespace, name string, annotations map[string]string, body any) {
 	text, err := json.Marshal(body)
 	if err != nil {
 		text = []byte(err.Error())
@@ -276,21 +276,21 @@ func (s *workerSite) object(_, _, resource, namespace, name string, annotations 
 	}
 }
 
-func (s *workerSite) etcdCluster(name string, size *int) {
+func (s *workerSite) addEtcdCluster(name string, size *int) {
 	spec := map[string]any{}
 	n := 3
 	if size != nil {
 		spec["size"], n = *size, *size
 	}
-	s.object("etcd.database.coreos.com", "v1beta2", "etcdclusters", "services", name, nil, map[string]any{"spec": spec})
+	s.putObject("etcd.database.coreos.com", "v1beta2", "etcdclusters", "services", name, nil, map[string]any{"spec": spec})
 	for i := range n {
 		s.pods = append(s.pods, workerPod("services", fmt.Sprintf("%s-%d", name, i), fmt.Sprintf("ncn-w%03d", i%3+1),
 			map[string]string{"app": "etcd", "etcd_cluster": name}))
 	}
 }
 
-// pod returns the pod of that name, to be changed.
-func (s *workerSite) pod(name string) *kube.Pod {
+// findPod returns the pod of that name, to be changed.
+func (s *workerSite) findPod(name string) *kube.Pod {
 	for i := range s.pods {
 		if s.pods[i].Name == name {
 			return &s.pods[i]
@@ -301,7 +301,7 @@ func (s *workerSite) pod(name string) *kube.Pod {
 
 func TestPreRebuild(t *testing.T) {
 	s, w := newWorkerSite()
-	p, err := preRebuild(t.Context(), w)
+	p, err := runPreRebuildChecks(t.Context(), w)
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(services.Projections{Node: "ncn-w001", Had: true}, p))
 	require.Empty(t, cmp.Diff(map[string][]string{
@@ -316,7 +316,7 @@ func TestPreRebuild(t *testing.T) {
 func TestPreRebuildNotAsked(t *testing.T) {
 	_, w := newWorkerSite()
 	w.CFS, w.CPS, w.Node.XName = nil, nil, ""
-	p, err := preRebuild(t.Context(), w)
+	p, err := runPreRebuildChecks(t.Context(), w)
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(services.Projections{Node: "ncn-w001"}, p))
 }
@@ -329,9 +329,9 @@ func TestPreRebuildSteps(t *testing.T) {
 		says  string
 	}{
 		"nexus": {func(s *workerSite) { clear(s.objects) }, lifecycle.NotFound, "nexus/cray-precache-images"},
-		"etcd-pods": {func(s *workerSite) { s.pod("cray-bos-etcd-1").Phase = kube.Pending }, lifecycle.Timeout,
+		"etcd-pods": {func(s *workerSite) { s.findPod("cray-bos-etcd-1").Phase = kube.Pending }, lifecycle.Timeout,
 			"services/cray-bos-etcd-1 on ncn-w002 is Pending"},
-		"postgres": {func(s *workerSite) { s.pod("cray-sls-postgres-2").Annotations["status"] = "{" }, lifecycle.Timeout,
+		"postgres": {func(s *workerSite) { s.findPod("cray-sls-postgres-2").Annotations["status"] = "{" }, lifecycle.Timeout,
 			"2 of 3 members are running; cray-sls-postgres-2"},
 		"configuration": {func(s *workerSite) {
 			s.component = func() (services.Component, error) {
@@ -345,7 +345,7 @@ func TestPreRebuildSteps(t *testing.T) {
 				s, w := newWorkerSite()
 				tt.spoil(s)
 				start := time.Now()
-				p, err := preRebuild(t.Context(), w, services.WithTimeout(time.Minute))
+				p, err := runPreRebuildChecks(t.Context(), w, services.WithTimeout(time.Minute))
 				if tt.kind == "" {
 					require.NoError(t, err)
 					require.False(t, p.Had)
@@ -366,20 +366,20 @@ func TestPreRebuildSteps(t *testing.T) {
 
 func TestRebuildRefused(t *testing.T) {
 	for name, tt := range map[string]struct {
-		spoil func(*rebuilt)
+		spoil func(*rebuiltWorker)
 		kind  lifecycle.Kind
 		says  string
 	}{
-		"no API":       {func(w *rebuilt) { w.API = nil }, lifecycle.Invalid, "API"},
-		"no runner":    {func(w *rebuilt) { w.Exec = nil }, lifecycle.Invalid, "Exec"},
-		"no inventory": {func(w *rebuilt) { w.Inventory = nil }, lifecycle.Invalid, "Inventory"},
-		"no name":      {func(w *rebuilt) { w.Node.Name = "" }, lifecycle.Invalid, "not a node name"},
-		"a master":     {func(w *rebuilt) { w.Node.Role = lifecycle.Master }, lifecycle.Precondition, `"master"`},
+		"no API":       {func(w *rebuiltWorker) { w.API = nil }, lifecycle.Invalid, "API"},
+		"no runner":    {func(w *rebuiltWorker) { w.Exec = nil }, lifecycle.Invalid, "Exec"},
+		"no inventory": {func(w *rebuiltWorker) { w.Inventory = nil }, lifecycle.Invalid, "Inventory"},
+		"no name":      {func(w *rebuiltWorker) { w.Node.Name = "" }, lifecycle.Invalid, "not a node name"},
+		"a master":     {func(w *rebuiltWorker) { w.Node.Role = lifecycle.Master }, lifecycle.Precondition, `"master"`},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, w := newWorkerSite()
 			tt.spoil(&w)
-			_, err := preRebuild(t.Context(), w)
+			_, err := runPreRebuildChecks(t.Context(), w)
 			require.ErrorIs(t, err, tt.kind)
 			require.ErrorContains(t, err, tt.says)
 			require.Empty(t, s.pulled)
@@ -391,10 +391,10 @@ func TestPostRebuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, w := newWorkerSite()
 		s.projectors = nil
-		require.NoError(t, postRebuild(t.Context(), w, services.Projections{Node: "ncn-w001", Had: true}))
+		require.NoError(t, runPostRebuildChecks(t.Context(), w, services.Projections{Node: "ncn-w001", Had: true}))
 		require.Equal(t, []string{"ncn-w001"}, s.asked)
 
-		require.NoError(t, postRebuild(t.Context(), w, services.Projections{Node: "ncn-w001", Had: true}))
+		require.NoError(t, runPostRebuildChecks(t.Context(), w, services.Projections{Node: "ncn-w001", Had: true}))
 		require.Equal(t, []string{"ncn-w001"}, s.asked, "asked again")
 	})
 }
@@ -402,26 +402,28 @@ func TestPostRebuild(t *testing.T) {
 func TestPostRebuildSteps(t *testing.T) {
 	had := services.Projections{Node: "ncn-w001", Had: true}
 	for name, tt := range map[string]struct {
-		spoil func(*workerSite, *rebuilt)
+		spoil func(*workerSite, *rebuiltWorker)
 		step  string
 		kind  lifecycle.Kind
 		says  string
 	}{
-		"projections": {func(s *workerSite, _ *rebuilt) { s.projectors[0].State = "pending" }, "projections", lifecycle.Timeout, `cray-cps-cm-pm-a is "pending"`},
-		"gone":        {func(s *workerSite, _ *rebuilt) { s.noProjection = true }, "projections", lifecycle.Timeout, "does not know ncn-w001 yet"},
-		"configuration": {func(s *workerSite, _ *rebuilt) {
+		"projections": {func(s *workerSite, _ *rebuiltWorker) { s.projectors[0].State = "pending" }, "projections", lifecycle.Timeout, `cray-cps-cm-pm-a is "pending"`},
+		"gone":        {func(s *workerSite, _ *rebuiltWorker) { s.noProjection = true }, "projections", lifecycle.Timeout, "does not know ncn-w001 yet"},
+		"configuration": {func(s *workerSite, _ *rebuiltWorker) {
 			s.component = func() (services.Component, error) {
 				return services.Component{Status: services.FullyConfigured, Desired: "x"}, nil
 			}
 		}, "configuration", lifecycle.Timeout, "not enabled"},
-		"key pods": {func(s *workerSite, _ *rebuilt) { s.pod("metallb-speaker-x").Conditions = workerReady("False") },
+		"key pods": {func(s *workerSite, _ *rebuiltWorker) {
+			s.findPod("metallb-speaker-x").Conditions = workerReady("False")
+		},
 			"key-pods", lifecycle.Timeout, "metallb-system/metallb-speaker-x on ncn-w001 is not ready"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, w := newWorkerSite()
 				tt.spoil(s, &w)
-				err := postRebuild(t.Context(), w, had, services.WithTimeout(5*time.Minute))
+				err := runPostRebuildChecks(t.Context(), w, had, services.WithTimeout(5*time.Minute))
 				var e *lifecycle.Error
 				require.ErrorAs(t, err, &e)
 				require.Equal(t, tt.step, e.Step)
@@ -437,17 +439,17 @@ func TestPostRebuildSteps(t *testing.T) {
 func TestRebuildWaitIsVisible(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, w := newWorkerSite()
-		s.pod("cray-bos-etcd-1").Phase = kube.Pending
+		s.findPod("cray-bos-etcd-1").Phase = kube.Pending
 		s.onLook = func(n int) {
 			if n == 4 {
-				s.pod("cray-bos-etcd-1").Phase = kube.Running
+				s.findPod("cray-bos-etcd-1").Phase = kube.Running
 			}
 		}
 		var told []string
 		plan := &lifecycle.Plan{ID: "r1", Kind: "test", Target: "ncn-w001", Steps: []lifecycle.Step{{
 			ID: "pre", Summary: "check", Effect: lifecycle.Idempotent,
 			Do: func(ctx context.Context) error {
-				_, err := preRebuild(ctx, w)
+				_, err := runPreRebuildChecks(ctx, w)
 				return err
 			},
 		}}}

@@ -30,7 +30,7 @@ func (b BMC) Address() power.BMC {
 }
 
 // powerOptions returns options that report the progress of a power operation to the run's observers.
-func (b BMC) options(ctx context.Context) []power.Option {
+func (b BMC) powerOptions(ctx context.Context) []power.Option {
 	opts := []power.Option{power.WithProgress(func(what, why string) { lifecycle.Notify(ctx, what, why) })}
 	if poll := b.Machine.Poll; poll > 0 {
 		opts = append(opts, power.WithPoll(poll, poll))
@@ -62,11 +62,11 @@ func (b BMC) CheckPermitted(ctx context.Context) error {
 }
 
 func (b BMC) turnOn(ctx context.Context) error {
-	return power.TurnOn(ctx, b.Power, b.Address(), b.options(ctx)...)
+	return power.TurnOn(ctx, b.Power, b.Address(), b.powerOptions(ctx)...)
 }
 
 func (b BMC) bootOnceFrom(ctx context.Context, device power.Device) error {
-	return power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: device, EFI: true}, b.options(ctx)...)
+	return power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: device, EFI: true}, b.powerOptions(ctx)...)
 }
 
 // CheckStep sets a boot override as a test, and undoes it. Pass the checks of the following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or "bmc-recheck".
@@ -77,7 +77,7 @@ func (b BMC) CheckStep(id string, before step.Check) lifecycle.Step {
 		Help:    "If the reason names the BMC, check that its account may control the machine.",
 		Before:  before,
 		Do: func(ctx context.Context) error {
-			return gate.TryBootOverride(ctx, b.Power, b.Address(), b.options(ctx)...)
+			return gate.TryBootOverride(ctx, b.Power, b.Address(), b.powerOptions(ctx)...)
 		},
 	}
 }
@@ -148,7 +148,7 @@ func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known 
 			"and turn it off (operation power-off, with force)", node.BMC, why)
 	}
 	if uuid == "" {
-		return false, unproven("the BMC tells no UUID")
+		return false, unproven("the BMC reports no UUID")
 	}
 	for _, other := range all {
 		switch id, err := b.Machine.Peer(other).Inspect(ctx); {

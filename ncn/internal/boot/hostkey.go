@@ -72,7 +72,7 @@ func announcedKeys(ctx context.Context, api bss.API, node lifecycle.Node) (keys 
 // commandForNewKey returns the command that inspects a machine with an unknown host key, or the reason why no such key is acceptable yet. Call it only after the run's power-on.
 func (r *Restart) commandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
 	if !step.Succeeded(ctx, "boot-script") {
-		if fetched, err := r.fetchedBootScript(ctx); err != nil || !fetched {
+		if fetched, err := r.hasFetchedBootScript(ctx); err != nil || !fetched {
 			return cmd, "a new host key, but the node has not fetched its boot script", err
 		}
 	}

@@ -179,7 +179,7 @@ func (p Params) CheckKeepsSystem(ctx context.Context) error {
 func (p Params) ResetOverlayStep(dir string, before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "overlay-reset", Effect: lifecycle.Idempotent, Temporary: true,
-		Summary: "have the next boot of " + p.Machine.Node.Name + " install the system anew",
+		Summary: "reset the overlay, so that the next boot of " + p.Machine.Node.Name + " reinstalls the system",
 		Help:    "Check BSS. The node is wiped: reboot it only with the operation reboot.",
 		Done: func(ctx context.Context) (bool, error) {
 			return step.Succeeded(ctx, "power-on"), nil // a retry does not boot again
@@ -201,7 +201,7 @@ func (p Params) ResetOverlayStep(dir string, before ...step.Check) lifecycle.Ste
 func (p Params) KeepOverlayStep(id string) lifecycle.Step {
 	node := p.Machine.Node
 	return lifecycle.Step{
-		ID: id, Effect: lifecycle.Idempotent, Summary: "have " + node.Name + " keep its system at its next boots",
+		ID: id, Effect: lifecycle.Idempotent, Summary: "remove the overlay reset, so that " + node.Name + " keeps its system at its next boots",
 		Help: "Run the operation post-rebuild before anybody boots the node.",
 		Done: func(ctx context.Context) (bool, error) {
 			e, err := p.BSS.Get(ctx, node.XName)

@@ -38,11 +38,11 @@ type Restart struct {
 	MustErase bool           // no wipe has marked the old system, so the boot's parameters must show that it is gone
 	HostKey   *HostKeyChange // nil if the node must keep its host key
 
-	seen seen
+	seen preShutdownState
 }
 
 // preShutdownState is the state of the node right before this driver turned it off, because the node may have rebooted since planning. A driver that takes the run over after the power-on knows only the facts of the plan.
-type seen struct {
+type preShutdownState struct {
 	uuid, boot string
 	fetched    *int64 // time of the last boot script fetch
 }
@@ -53,13 +53,13 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes"
 	s.Do = func(ctx context.Context) error {
 		timeout := shutdownTimeout + 3*machine.ProbeTimeout // for the check, and for the cut
-		return r.turnOff(ctx, power.WithSoftFirst(shutdownTimeout), power.WithForceCheck(r.checkMayCut), power.WithTimeout(timeout))
+		return r.turnOff(ctx, power.WithSoftFirst(shutdownTimeout), power.WithForceCheck(r.checkMayCutPower), power.WithTimeout(timeout))
 	}
 	return s
 }
 
-// checkMayCut asks the gate again for a system that has ignored the request to shut down.
-func (r *Restart) checkMayCut(ctx context.Context) error {
+// checkMayCutPower asks the gate again for a system that has ignored the request to shut down.
+func (r *Restart) checkMayCutPower(ctx context.Context) error {
 	if id, silent := r.Machine.Inspect(ctx); silent != nil || id.Stopping {
 		return ctx.Err()
 	}
@@ -88,12 +88,12 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
 		r.seen.uuid, r.seen.boot = id.UUID, id.Boot
 	}
-	opts = append(append(r.BMC.options(ctx), power.WithSettle(r.Settle)), opts...)
+	opts = append(append(r.BMC.powerOptions(ctx), power.WithSettle(r.Settle)), opts...)
 	for range 3 { // a BMC may report off too early
 		if err := power.TurnOff(ctx, r.BMC.Power, bmc, opts...); err != nil {
 			return err
 		}
-		if !r.answers(ctx) {
+		if !r.isReachable(ctx) {
 			return nil
 		}
 	}
@@ -104,7 +104,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 }
 
 // isReachable reports whether the node's machine answers now, identified by its UUID. The result is false if the UUID is unknown.
-func (r *Restart) answers(ctx context.Context) bool {
+func (r *Restart) isReachable(ctx context.Context) bool {
 	uuid := cmp.Or(r.Machine.UUID, r.seen.uuid)
 	if uuid == "" {
 		return false
@@ -196,7 +196,7 @@ func (r *Restart) CommandSteps(before step.Check) []lifecycle.Step {
 		},
 		{
 			ID: "reboot", Effect: lifecycle.Idempotent, Timeout: r.Timeout + step.PowerTimeout,
-			Summary: "have " + node.Name + " shut down and boot again",
+			Summary: "reboot " + node.Name + " by a command",
 			Help:    "Check the node's console. Without a BMC, nothing can end a shutdown that hangs.",
 			Done: func(ctx context.Context) (bool, error) {
 				if lifecycle.InDryRun(ctx) {

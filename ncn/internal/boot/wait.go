@@ -19,12 +19,12 @@ func (r *Restart) BootScriptStep() lifecycle.Step {
 		ID: "boot-script", Effect: lifecycle.Idempotent, Timeout: r.Timeout,
 		Summary: "wait until " + r.Machine.Node.Name + " has fetched its boot script, and keep it on",
 		Help:    "Check the network boot on the node's console, and the boot order.",
-		Done:    r.fetchedBootScript,
+		Done:    r.hasFetchedBootScript,
 		Do:      r.waitBootScript,
 	}
 }
 
-func (r *Restart) fetchedBootScript(ctx context.Context) (bool, error) {
+func (r *Restart) hasFetchedBootScript(ctx context.Context) (bool, error) {
 	last, err := r.BSS.LastFetch(ctx, r.Machine.Node.XName, bss.BootScript)
 	if r.seen.fetched != nil {
 		return last != *r.seen.fetched, err
@@ -37,7 +37,7 @@ func (r *Restart) fetchedBootScript(ctx context.Context) (bool, error) {
 func (r *Restart) waitBootScript(ctx context.Context) error {
 	again, began := 0, time.Now()
 	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.Interval(), r.Timeout, func(ctx context.Context) (bool, string, error) {
-		if fetched, err := r.fetchedBootScript(ctx); fetched || err != nil {
+		if fetched, err := r.hasFetchedBootScript(ctx); fetched || err != nil {
 			return fetched, "", err
 		}
 		// A cancel disarms the node, so let a boot that is under way install the node first.
@@ -63,7 +63,7 @@ func (r *Restart) WaitSteps() []lifecycle.Step {
 		ID: "boot", Effect: lifecycle.Read, Timeout: r.Timeout,
 		Summary: "wait until " + node + " is up on a new boot",
 		Help:    "Check the node's console.",
-		Do:      func(ctx context.Context) error { return r.waitThen(ctx, r.Timeout, r.checkSystem) },
+		Do:      func(ctx context.Context) error { return r.waitForNewBoot(ctx, r.Timeout, r.checkSystem) },
 	}
 	if r.HostKey == nil {
 		return []lifecycle.Step{boot}
@@ -71,9 +71,9 @@ func (r *Restart) WaitSteps() []lifecycle.Step {
 	boot.Summary += ", and cloud-init has finished"
 	return []lifecycle.Step{boot, {
 		ID: "host-key", Effect: lifecycle.Idempotent,
-		Summary: "identify " + node + ", and keep its new host key",
+		Summary: "identify " + node + ", and store its new host key",
 		Help:    "Compare the host key with the node's console.",
-		Do:      func(ctx context.Context) error { return r.waitThen(ctx, r.Timeout, r.storeHostKey) },
+		Do:      func(ctx context.Context) error { return r.waitForNewBoot(ctx, r.Timeout, r.storeHostKey) },
 	}}
 }
 
@@ -85,14 +85,14 @@ func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
 	}
 	return []lifecycle.Step{{
 		ID: "final-host-key", Effect: lifecycle.Idempotent, Timeout: 2 * r.Timeout,
-		Summary: "if " + r.Machine.Node.Name + " is still booting, wait for it, and keep its host key; a further cancel ends this wait",
+		Summary: "if " + r.Machine.Node.Name + " is still booting, wait for it, and store its host key; another cancel ends this wait",
 		Help:    "Check the node's console. Without its new host key, the node counts as unreachable.",
 		Do: func(ctx context.Context) error {
 			if !step.Succeeded(ctx, "power-on") || step.Succeeded(ctx, "host-key") {
 				return nil
 			}
 			if !step.HasGivenUp(ctx, "boot-script", "boot", "host-key") {
-				return r.waitThen(ctx, 2*r.Timeout, r.storeHostKey) // for the boot script, and for the boot
+				return r.waitForNewBoot(ctx, 2*r.Timeout, r.storeHostKey) // for the boot script, and for the boot
 			}
 			// The run has waited already, and reports the problem. A repair needs the key, even if
 			// cloud-init never finishes.
@@ -105,7 +105,7 @@ func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
 }
 
 // waitForNewBoot waits until the planned machine has finished a new boot, and calls use with its identity.
-func (r *Restart) waitThen(ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error) error {
+func (r *Restart) waitForNewBoot(ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error) error {
 	what := r.Machine.Node.Name + " to be up on a new boot"
 	return lifecycle.Wait(ctx, what, r.Machine.Interval(), timeout, func(ctx context.Context) (bool, string, error) {
 		id, why, err := r.inspectNewBoot(ctx)

@@ -22,7 +22,7 @@ type Client struct {
 
 const statusScript = "ncn.ceph-look"
 
-func (c Client) run(ctx context.Context, host, script string, args ...string) (string, error) {
+func (c Client) runOnPeer(ctx context.Context, host, script string, args ...string) (string, error) {
 	nodes, err := c.Inventory.Nodes(ctx)
 	if err != nil {
 		return "", err
@@ -56,7 +56,7 @@ func (c Client) run(ctx context.Context, host, script string, args ...string) (s
 
 // HostStatus returns the health of the cluster, and the state of a host's daemons.
 func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error) {
-	out, err := c.run(ctx, host, statusScript, host)
+	out, err := c.runOnPeer(ctx, host, statusScript, host)
 	status := parseHostStatus(out)
 	status.Healthy = status.Healthy || c.AcceptsWarnings && strings.HasPrefix(out, "health HEALTH_WARN")
 	return status, err
@@ -64,7 +64,7 @@ func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error)
 
 // changeNoOut sets or unsets the flag that keeps Ceph from replacing the host's OSDs.
 func (c Client) changeNoOut(ctx context.Context, host, action string) error {
-	_, err := c.run(ctx, host, "ncn.ceph-noout", action, host)
+	_, err := c.runOnPeer(ctx, host, "ncn.ceph-noout", action, host)
 	return err
 }
 
@@ -73,7 +73,7 @@ func (c Client) changeOSDs(ctx context.Context, host, action string, osds []int)
 	if len(osds) == 0 {
 		return nil
 	}
-	_, err := c.run(ctx, host, "ncn.ceph-osd", append([]string{action}, formatIDs(osds)...)...)
+	_, err := c.runOnPeer(ctx, host, "ncn.ceph-osd", append([]string{action}, formatIDs(osds)...)...)
 	return err
 }
 
@@ -82,7 +82,7 @@ func (c Client) whyNotEmpty(ctx context.Context, host string, osds []int) (strin
 	if len(osds) == 0 {
 		return "", nil
 	}
-	answer, err := c.run(ctx, host, "ncn.ceph-empty", formatIDs(osds)...)
+	answer, err := c.runOnPeer(ctx, host, "ncn.ceph-empty", formatIDs(osds)...)
 	if answer = strings.TrimSpace(answer); answer == "empty" {
 		return "", err
 	}

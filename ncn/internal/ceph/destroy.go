@@ -53,7 +53,7 @@ func (d Destroyer) CheckEmpty(ctx context.Context) error {
 func (d Destroyer) DrainStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-drain", Effect: lifecycle.Idempotent, Timeout: moveTimeout,
-		Summary: "have Ceph move the data of " + d.Host.Destroyed.String() + " to other nodes",
+		Summary: "move the data of " + d.Host.Destroyed.String() + " to other nodes",
 		Help:    "Run ceph status and ceph osd df. The OSDs return to service when the run ends.",
 		Before:  d.CheckUnchanged,
 		Do: func(ctx context.Context) error {
@@ -86,7 +86,7 @@ func (d Destroyer) IsTurnedOff(ctx context.Context) (bool, error) {
 // PurgeStep purges the OSDs from Ceph, after verifying that their volumes are gone.
 func (d Destroyer) PurgeStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "osds-purge", Effect: lifecycle.Idempotent, Summary: "have Ceph forget " + d.Host.Destroyed.String(),
+		ID: "osds-purge", Effect: lifecycle.Idempotent, Summary: "purge " + d.Host.Destroyed.String() + " from Ceph",
 		Help: "Check the node's console: its boot must have erased the OSDs.",
 		Before: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) {
@@ -97,7 +97,7 @@ func (d Destroyer) PurgeStep() lifecycle.Step {
 			}
 			volumes, err := d.Host.volumeTags(ctx)
 			for name, tags := range volumes {
-				if osd, ok := osdOf(tags, d.Host.Destroyed.FSID); ok && err == nil && slices.Contains(d.Host.Destroyed.All, osd) {
+				if osd, ok := parseOSDTags(tags, d.Host.Destroyed.FSID); ok && err == nil && slices.Contains(d.Host.Destroyed.All, osd) {
 					err = lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; look at its console", osd, name)
 				}
 			}
@@ -128,7 +128,7 @@ func (d Destroyer) ForgetStep() lifecycle.Step {
 // CleanupStep marks the OSDs in again that this run marked out and did not destroy.
 func (d Destroyer) AtEndStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "osds-cleanup", Effect: lifecycle.Idempotent, Summary: "have Ceph use " + d.Host.Destroyed.String() + " again if they were not destroyed",
+		ID: "osds-cleanup", Effect: lifecycle.Idempotent, Summary: "mark " + d.Host.Destroyed.String() + " in again if they were not destroyed",
 		Help: "Run ceph osd in for the OSDs of the node.",
 		Do: func(ctx context.Context) error {
 			if !step.Tried(ctx, "osds-drain") || d.Host.systemMayBeGone(ctx) {

@@ -98,7 +98,7 @@ func (f FirstBoot) KeepOSDsStep() lifecycle.Step {
 // PreloadStep makes all storage nodes load Ceph's images at their first boot.
 func (f FirstBoot) PreloadStep(inventory lifecycle.Inventory) lifecycle.Step {
 	return lifecycle.Step{
-		ID: "preload-images", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "have storage nodes load Ceph's images when they are rebuilt",
+		ID: "preload-images", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "make storage nodes load Ceph's images when they are rebuilt",
 		Help: "Check BSS.",
 		Do: func(ctx context.Context) error {
 			nodes, err := inventory.Nodes(ctx)
@@ -109,7 +109,7 @@ func (f FirstBoot) PreloadStep(inventory lifecycle.Inventory) lifecycle.Step {
 				if n.Role != lifecycle.Storage {
 					continue
 				}
-				if err := bss.Update(ctx, f.BSS, n.XName, preload); err != nil {
+				if err := bss.Update(ctx, f.BSS, n.XName, addImagePreload); err != nil {
 					return err
 				}
 			}
@@ -118,8 +118,8 @@ func (f FirstBoot) PreloadStep(inventory lifecycle.Inventory) lifecycle.Step {
 	}
 }
 
-// preload changes the commands that a storage node runs at its first boot, so that they load Ceph's images.
-func preload(e *bss.Entry) error {
+// addImagePreload changes the commands that a storage node runs at its first boot, so that they load Ceph's images.
+func addImagePreload(e *bss.Entry) error {
 	value, _ := bss.GetUser(*e, "runcmd")
 	old, _ := value.([]any)
 	var commands []any

@@ -67,7 +67,7 @@ func (h Host) waitFor(ctx context.Context, what string, ok func(status HostStatu
 }
 
 // newStatusCheck returns a Done function that tests the host's status in Ceph.
-func (h Host) shows(ok func(status HostStatus) bool) func(context.Context) (bool, error) {
+func (h Host) newStatusCheck(ok func(status HostStatus) bool) func(context.Context) (bool, error) {
 	return func(ctx context.Context) (bool, error) {
 		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
 		return err == nil && ok(status), err
@@ -75,7 +75,7 @@ func (h Host) shows(ok func(status HostStatus) bool) func(context.Context) (bool
 }
 
 // areDaemonsRunning reports whether the node's monitor and OSDs run. After a rebuild that destroyed the OSDs, the same number of new OSDs must run.
-func (h Host) daemonsRun(status HostStatus) bool {
+func (h Host) areDaemonsRunning(status HostStatus) bool {
 	return status.Up && (h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All))
 }
 
@@ -91,24 +91,24 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 				if h.Reinstalls && !step.WasBegun(ctx) {
 					return false, nil // the new system has no daemons, even if the node has neither a monitor nor OSDs
 				}
-				return h.shows(h.daemonsRun)(ctx)
+				return h.newStatusCheck(h.areDaemonsRunning)(ctx)
 			},
 			Before: h.Machine.CheckIdentity,
 			Do: func(ctx context.Context) error {
 				if err := h.pullImages(ctx); err != nil {
 					return err
 				}
-				key, err := h.Client.run(ctx, node, "ncn.ceph-key")
+				key, err := h.Client.runOnPeer(ctx, node, "ncn.ceph-key")
 				if err != nil {
 					return err
 				}
 				if err := h.Machine.Change(ctx, "ncn.authorize", strings.TrimSpace(key)); err != nil {
 					return err
 				}
-				if _, err = h.Client.run(ctx, node, "ncn.ceph-return", node); err != nil {
+				if _, err = h.Client.runOnPeer(ctx, node, "ncn.ceph-return", node); err != nil {
 					return err
 				}
-				return h.waitFor(ctx, "the monitor and OSDs of "+node+" to run", h.daemonsRun)
+				return h.waitFor(ctx, "the monitor and OSDs of "+node+" to run", h.areDaemonsRunning)
 			},
 		},
 		h.clearNoOutStep(),
@@ -125,7 +125,7 @@ func (h Host) clearNoOutStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "ceph-noout-clear", Effect: lifecycle.Idempotent, Summary: "let Ceph replace the OSDs of " + h.Machine.Node.Name + " when they are missing",
 		Help: "Run ceph osd unset-group noout for the node.",
-		Done: h.shows(func(status HostStatus) bool { return !status.NoOut }),
+		Done: h.newStatusCheck(func(status HostStatus) bool { return !status.NoOut }),
 		Do: func(ctx context.Context) error {
 			return h.Client.changeNoOut(ctx, h.Machine.Node.Name, "unset")
 		},

@@ -11,7 +11,7 @@ import (
 
 // Images returns the container images of Ceph's daemons and of its monitoring.
 func (c Client) Images(ctx context.Context, host string) ([]string, error) {
-	out, err := c.run(ctx, host, "ncn.ceph-images")
+	out, err := c.runOnPeer(ctx, host, "ncn.ceph-images")
 	return strings.Fields(out), err
 }
 
@@ -35,7 +35,7 @@ func (h Host) awaitHealth(ctx context.Context) error {
 			status, err := h.Client.HostStatus(ctx, node)
 			if err == nil && status.Crashed && !status.Healthy {
 				lifecycle.Remark(ctx, "crash reports were archived; see ceph crash ls")
-				_, err = h.Client.run(ctx, node, "ncn.ceph-archive")
+				_, err = h.Client.runOnPeer(ctx, node, "ncn.ceph-archive")
 			}
 			return err == nil && status.Healthy, status.Summary, err
 		})

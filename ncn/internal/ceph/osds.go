@@ -29,7 +29,7 @@ func (o *OSDs) String() string { return "osd." + strings.Join(formatIDs(o.All), 
 
 // ReadOSDs finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them. For a node that does not answer, ReadOSDs returns all OSDs that Ceph lists.
 func (h Host) ReadOSDs(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
-	answer, err := h.Client.run(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
+	answer, err := h.Client.runOnPeer(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func (h Host) ReadOSDs(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
-	in, err := c.spare(h.Machine.Node.Name, all)
+	in, err := c.checkCanSpare(h.Machine.Node.Name, all)
 	return &OSDs{FSID: c.fsid, All: all, In: in}, err
 }
 
@@ -64,7 +64,7 @@ func (h Host) osdsOnDisks(ctx context.Context, disks []disk.Disk, fsid string) (
 	if err != nil {
 		return nil, err
 	}
-	return osdsOn(devices, disks, tags, fsid)
+	return findOSDsOnDevices(devices, disks, tags, fsid)
 }
 
 // volumeTags returns the tags of the node's logical volumes, by their devices.
@@ -80,8 +80,8 @@ func (h Host) volumeTags(ctx context.Context) (map[string]string, error) {
 
 var osdTag = regexp.MustCompile(`(?:^|,)ceph\.osd_id=([0-9]+)(?:,|$)`)
 
-// osdOf returns the OSD to which a volume with these tags belongs, if it is one of this Ceph cluster.
-func osdOf(tags, fsid string) (osd int, ok bool) {
+// parseOSDTags returns the OSD to which a volume with these tags belongs, if it is one of this Ceph cluster.
+func parseOSDTags(tags, fsid string) (osd int, ok bool) {
 	id := osdTag.FindStringSubmatch(tags)
 	if id == nil || !slices.Contains(strings.Split(tags, ","), "ceph.cluster_fsid="+fsid) {
 		return 0, false
@@ -90,7 +90,7 @@ func osdOf(tags, fsid string) (osd int, ok bool) {
 	return osd, err == nil
 }
 
-func osdsOn(devices []disk.Device, disks []disk.Disk, tags map[string]string, fsid string) (osds []int, err error) {
+func findOSDsOnDevices(devices []disk.Device, disks []disk.Disk, tags map[string]string, fsid string) (osds []int, err error) {
 	refuse := func(d *disk.Device, why string) {
 		if err == nil {
 			err = lifecycle.Precondition.Errorf("%s %s; find its owner, or take the disk out of this node", d.Name, why)
@@ -102,17 +102,17 @@ func osdsOn(devices []disk.Device, disks []disk.Disk, tags map[string]string, fs
 			continue
 		}
 		devices[i].Walk(func(d *disk.Device) {
-			osd, isOSD := osdOf(tags[d.Name], fsid)
+			osd, isOSD := parseOSDTags(tags[d.Name], fsid)
 			switch {
 			case d.Mountpoint != "":
 				refuse(d, "is mounted at "+d.Mountpoint)
 			case isOSD:
 				osds = append(osds, osd)
 			case d.Type == "lvm":
-				refuse(d, "is no OSD of this Ceph cluster")
+				refuse(d, "is not an OSD of this Ceph cluster")
 			case d.Type == "crypt" || d.Signature == "":
 			case d.Signature != "LVM2_member":
-				refuse(d, fmt.Sprintf("carries %q, which is not of Ceph", d.Signature))
+				refuse(d, fmt.Sprintf("carries %q, which does not belong to Ceph", d.Signature))
 			case len(d.Children) == 0 && !slices.Equal(d.Owner, []string{"-"}):
 				refuse(d, "belongs to a volume group whose volumes are not active")
 			}
@@ -167,10 +167,10 @@ func (c cephOSDs) listOSDs(node string) []cephNode {
 }
 
 // nearFullRatio is the usage of an OSD at which Ceph warns.
-const fullest = 0.85
+const nearFullRatio = 0.85
 
 // checkCanSpare refuses if the other nodes cannot take the data of a node's OSDs. It returns the OSDs that have data.
-func (c cephOSDs) spare(node string, osds []int) (in []int, err error) {
+func (c cephOSDs) checkCanSpare(node string, osds []int) (in []int, err error) {
 	refuse := func(format string, args ...any) ([]int, error) {
 		return nil, lifecycle.Precondition.Errorf(format, args...)
 	}
@@ -189,9 +189,9 @@ func (c cephOSDs) spare(node string, osds []int) (in []int, err error) {
 			used += osd.Used
 			switch {
 			case here && !planned:
-				return refuse("Ceph has osd.%d on it, and none of its disks has that OSD; purge the OSD if its disk is gone", id)
+				return refuse("Ceph lists osd.%d on the node, but none of its disks has that OSD; purge the OSD if its disk is gone", id)
 			case !here && planned:
-				return refuse("it has a disk of osd.%d, which is on %s for Ceph; correct its place (ceph osd crush)", id, host.Name)
+				return refuse("the node has a disk of osd.%d, which Ceph lists on %s; correct its location (ceph osd crush)", id, host.Name)
 			case here && osd.Weight > 0:
 				in = append(in, id)
 			case !here && osd.Status == "up" && osd.Weight > 0:
@@ -212,10 +212,10 @@ func (c cephOSDs) spare(node string, osds []int) (in []int, err error) {
 			return refuse("Ceph cannot spare its OSDs: the pool %s has %d copies on as many nodes, and %d other nodes have OSDs in service; add a storage node first", pool.Name, pool.Size, hosts)
 		}
 	}
-	if float64(used) > fullest*float64(size) {
-		return refuse("Ceph cannot spare its OSDs: %s are stored, and the other nodes have %s; add disks or delete data first", humanKiB(used), humanKiB(size))
+	if float64(used) > nearFullRatio*float64(size) {
+		return refuse("Ceph cannot spare its OSDs: %s are stored, and the other nodes have %s; add disks or delete data first", formatKiB(used), formatKiB(size))
 	}
 	return in, nil
 }
 
-func humanKiB(kib int64) string { return disk.FormatSize(kib << 10) }
+func formatKiB(kib int64) string { return disk.FormatSize(kib << 10) }

@@ -33,7 +33,7 @@ func (h Host) ServiceSteps() []lifecycle.Step {
 			"copy admin.conf from a master to "+name, "Check /etc/kubernetes/admin.conf on the masters", h.copyAdminConf))
 	}
 	return append(steps, setUp("spire", "spire-agent",
-		"have a master join "+name+" to Spire", "Check the pods of Spire", h.joinSpire))
+		"join "+name+" to Spire, from a master", "Check the pods of Spire", h.joinSpire))
 }
 
 func (h Host) startBalancer(ctx context.Context) error {
@@ -44,7 +44,7 @@ func (h Host) startBalancer(ctx context.Context) error {
 }
 
 func (h Host) copyAdminConf(ctx context.Context) error {
-	return h.onMaster(ctx, machine.Command("ncn.admin-conf"), func(conf []byte) error {
+	return h.runOnMaster(ctx, machine.Command("ncn.admin-conf"), func(conf []byte) error {
 		install := machine.Command("ncn.admin-conf-install", fmt.Sprintf("%x", sha256.Sum256(conf)))
 		install.Stdin = bytes.NewReader(conf)
 		if _, err := h.Machine.RunFenced(ctx, install); err != nil {
@@ -60,13 +60,13 @@ func (h Host) joinSpire(ctx context.Context) error {
 		return err
 	}
 	keys := strings.FieldsFunc(string(out.Stdout), func(r rune) bool { return r == '\n' })
-	return h.onMaster(ctx, machine.Command("ncn.spire-join", append([]string{h.Machine.Node.Name}, machine.Counted(keys)...)...), func([]byte) error {
+	return h.runOnMaster(ctx, machine.Command("ncn.spire-join", append([]string{h.Machine.Node.Name}, machine.Counted(keys)...)...), func([]byte) error {
 		return h.Machine.WaitOffer(ctx, "spire-agent", "see systemctl status spire-agent, then run the operation post-rebuild")
 	})
 }
 
 // runOnMaster runs a command on the first master where it succeeds, and passes the output to then. If the inventory has no masters, runOnMaster does nothing.
-func (h Host) onMaster(ctx context.Context, cmd lifecycle.Command, then func([]byte) error) error {
+func (h Host) runOnMaster(ctx context.Context, cmd lifecycle.Command, then func([]byte) error) error {
 	nodes, err := h.Client.Inventory.Nodes(ctx)
 	for _, n := range nodes {
 		if n.Role != lifecycle.Master {

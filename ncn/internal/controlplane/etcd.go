@@ -42,7 +42,7 @@ type Etcd struct {
 	Member    *Member // at planning; see ReadMember
 }
 
-func (e Etcd) member() etcd.Member {
+func (e Etcd) plannedMember() etcd.Member {
 	m := etcd.Member{Name: e.Machine.Node.Name, Peer: e.Member.Peer}
 	m.ID, _ = strconv.ParseUint(e.Member.ID, 16, 64)
 	return m
@@ -51,7 +51,7 @@ func (e Etcd) member() etcd.Member {
 // ReadMember returns the node's member, and refuses if etcd cannot do without the node.
 func (e Etcd) ReadMember(ctx context.Context) (*Member, error) {
 	name := e.Machine.Node.Name
-	peers, err := e.peers(ctx)
+	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (e Etcd) ReadMember(ctx context.Context) (*Member, error) {
 
 // Tolerance returns how many members may fail now, and the minimum while the masters are taken out one by one.
 func (e Etcd) Tolerance(ctx context.Context, masters []string) (now, worst int, err error) {
-	peers, err := e.peers(ctx)
+	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -98,8 +98,8 @@ func (e Etcd) findMembers(ctx context.Context, peers map[string]string, masters 
 	return all, found, nil
 }
 
-// peers returns the peer URLs of all masters, by name. A master that boots expects exactly these members.
-func (e Etcd) peers(ctx context.Context) (map[string]string, error) {
+// readPeerURLs returns the peer URLs of all masters, by name. A master that boots expects exactly these members.
+func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
 	global, err := e.BSS.Get(ctx, bss.Global)
 	if err != nil {
 		return nil, err
@@ -132,12 +132,12 @@ func (e Etcd) peers(ctx context.Context) (map[string]string, error) {
 func (e Etcd) SnapshotStep(to files.Backup) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-snapshot", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout,
-		Summary: "keep a snapshot of etcd in " + to.Prefix,
+		Summary: "save a snapshot of etcd in " + to.Prefix,
 		Help:    "Check the masters' etcd, and the backup store.",
 		Done:    to.IsComplete,
 		Do: func(ctx context.Context) error {
 			write := func(ctx context.Context, out io.Writer) ([]string, error) {
-				return nil, e.snapshot(ctx, out, to.Info.Created)
+				return nil, e.writeSnapshot(ctx, out, to.Info.Created)
 			}
 			if _, err := backup.Create(ctx, to.Store, to.Prefix, to.Info, write, to.Options...); err != nil {
 				return err
@@ -147,9 +147,9 @@ func (e Etcd) SnapshotStep(to files.Backup) lifecycle.Step {
 	}
 }
 
-// snapshot writes a tar archive with a complete snapshot. A tar header contains the size, so the snapshot is first written to a
+// writeSnapshot writes a tar archive with a complete snapshot. A tar header contains the size, so the snapshot is first written to a
 // temporary file, which is already unlinked.
-func (e Etcd) snapshot(ctx context.Context, out io.Writer, created time.Time) error {
+func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Time) error {
 	f, err := os.CreateTemp("", "etcd-snapshot-")
 	if err != nil {
 		return err
@@ -192,11 +192,11 @@ func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 				return true, nil
 			}
 			members, err := e.Cluster.Members(ctx)
-			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == e.member().ID }), err
+			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == e.plannedMember().ID }), err
 		},
 		Help:   "Repair the master or the member of etcd that the reason names.",
 		Before: before,
-		Do:     func(ctx context.Context) error { return etcd.Leave(ctx, e.Cluster, e.member()) },
+		Do:     func(ctx context.Context) error { return etcd.Leave(ctx, e.Cluster, e.plannedMember()) },
 	}
 }
 
@@ -236,11 +236,11 @@ func (e Etcd) JoinStep() lifecycle.Step {
 		Help:    "Correct the members of etcd or the masters in BSS, which must be the same.",
 		Done: func(ctx context.Context) (bool, error) {
 			members, err := e.Cluster.Members(ctx)
-			old := e.member()
+			old := e.plannedMember()
 			return err == nil && slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Peer == old.Peer && m.ID != old.ID }), err
 		},
 		Do: func(ctx context.Context) error {
-			old := e.member()
+			old := e.plannedMember()
 			if _, err := etcd.Join(ctx, e.Cluster, old.Peer, old.ID); err != nil {
 				return err
 			}
@@ -252,7 +252,7 @@ func (e Etcd) JoinStep() lifecycle.Step {
 // checkMembers refuses if the members of etcd differ from BSS's list of masters, because the etcd of a booting master would then exit
 // at once.
 func (e Etcd) checkMembers(ctx context.Context) error {
-	peers, err := e.peers(ctx)
+	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
 		return err
 	}
@@ -282,7 +282,7 @@ func (e Etcd) checkMembers(ctx context.Context) error {
 func (e Etcd) AtEndStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
 	node := e.Machine.Node.Name
 	return lifecycle.Step{
-		ID: "etcd-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "if " + node + " has left etcd and was not erased, have it join again",
+		ID: "etcd-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "if " + node + " has left etcd and was not erased, add it again",
 		Help: "Rebuild the node. No other master may fail until then.",
 		Do: func(ctx context.Context) error {
 			if !step.Tried(ctx, "etcd-leave") {
@@ -315,7 +315,7 @@ func (e Etcd) joinAgain(ctx context.Context) error {
 	if err := e.Machine.CheckSameBoot(ctx); err != nil {
 		return err
 	}
-	old := e.member()
+	old := e.plannedMember()
 	if _, err := etcd.Join(ctx, e.Cluster, old.Peer, old.ID); err != nil {
 		return err
 	}

@@ -49,18 +49,18 @@ func (f FirstMaster) PromoteStep() lifecycle.Step {
 	node := f.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "first-master", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
-		Summary: "if " + node + " is the first master, promote another one",
+		Summary: "if " + node + " is the first master, promote another master",
 		Help:    "Repair one of the other masters.",
 		Done: func(ctx context.Context) (bool, error) {
 			first, err := f.readName(ctx)
 			return err == nil && first != "" && first != node, err
 		},
-		Do: f.promote,
+		Do: f.promoteOtherMaster,
 	}
 }
 
 // promoteOtherMaster tries to promote the other masters, one after the other. CSM's promotion script always exits with status 0, so promote.sh checks the files that the script writes.
-func (f FirstMaster) promote(ctx context.Context) error {
+func (f FirstMaster) promoteOtherMaster(ctx context.Context) error {
 	nodes, err := f.Inventory.Nodes(ctx)
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func (f FirstMaster) checkCandidate(ctx context.Context, master lifecycle.Node) 
 		return err
 	}
 	if bss.Armed(e) || boot.ResetsOverlay(e.Params) {
-		return lifecycle.Precondition.Errorf("the master %s would be installed anew at its next boot", master.Name)
+		return lifecycle.Precondition.Errorf("the master %s would be reinstalled at its next boot", master.Name)
 	}
 	return f.CheckInService(ctx, master)
 }

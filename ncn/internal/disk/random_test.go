@@ -82,8 +82,8 @@ func randomMachine(r *rand.Rand) []randomDisk {
 	return disks
 }
 
-// printed gives the disks names in the order that the kernel happened to find them in, and prints what disks.sh would.
-func printed(t *testing.T, r *rand.Rand, disks []randomDisk) []byte {
+// formatDiskListing names the disks in a random order, as the kernel might, and returns the output of disks.sh.
+func formatDiskListing(t *testing.T, r *rand.Rand, disks []randomDisk) []byte {
 	t.Helper()
 	var list []any
 	var signatures strings.Builder
@@ -118,7 +118,7 @@ func TestRandomMachines(t *testing.T) {
 		}
 		var first Selection
 		for round := range 3 {
-			devices, err := parseDisks(printed(t, r, disks))
+			devices, err := parseDisks(formatDiskListing(t, r, disks))
 			require.NoError(t, err, "seed %d", seed)
 			got, err := Select(devices, lifecycle.Worker)
 			if len(want["refuse"]) > 0 || len(want["victim"]) == 0 {
@@ -126,8 +126,8 @@ func TestRandomMachines(t *testing.T) {
 				continue
 			}
 			require.NoError(t, err, "seed %d", seed)
-			require.ElementsMatch(t, want["victim"], ids(got.WipeTargets), "seed %d", seed)
-			require.ElementsMatch(t, want["system"], ids(got.System), "seed %d", seed)
+			require.ElementsMatch(t, want["victim"], diskIDs(got.WipeTargets), "seed %d", seed)
+			require.ElementsMatch(t, want["system"], diskIDs(got.System), "seed %d", seed)
 			for _, v := range got.WipeTargets {
 				at := slices.IndexFunc(disks, func(d randomDisk) bool { return d.id == v.ID })
 				require.Equal(t, disks[at].tree["name"], v.Name, "seed %d", seed)
@@ -136,12 +136,12 @@ func TestRandomMachines(t *testing.T) {
 				first = got
 				continue
 			}
-			require.NoError(t, first.compare(got), "seed %d", seed)
+			require.NoError(t, first.checkUnchanged(got), "seed %d", seed)
 		}
 	}
 }
 
-func ids(disks []Disk) []string {
+func diskIDs(disks []Disk) []string {
 	var all []string
 	for _, d := range disks {
 		all = append(all, d.ID)

@@ -130,12 +130,12 @@ func (d *Device) Disk() (Disk, error) {
 	case d.Serial != "":
 		id = "serial-" + d.Serial
 	default:
-		return Disk{}, refuse("%s has neither a WWN nor a serial number, so that it cannot be identified", d.Name)
+		return Disk{}, newRefusal("%s has neither a WWN nor a serial number, so that it cannot be identified", d.Name)
 	}
 	return Disk{ID: id, Size: d.Size, Model: d.Model, Name: d.Name}, nil
 }
 
-func refuse(format string, args ...any) error {
+func newRefusal(format string, args ...any) error {
 	return lifecycle.Precondition.Errorf(format, args...)
 }
 
@@ -166,8 +166,8 @@ func installationOf(role lifecycle.Role) installation {
 	}
 }
 
-// owns reports whether a volume group belongs to the node's own installation.
-func (i installation) owns(group string) bool {
+// ownsVolumeGroup reports whether a volume group belongs to the node's own installation.
+func (i installation) ownsVolumeGroup(group string) bool {
 	return strings.HasPrefix(group, "metal") || group == i.group && group != ""
 }
 
@@ -177,8 +177,8 @@ var (
 	// cephDevices are volumes of the Ceph cluster that pods have mounted. lsblk lists them as disks, but they are not in the
 	// machine.
 	cephDevices = "/dev/rbd"
-	// networks are the transports of disks outside the machine, which an armed boot would erase too.
-	networks = []string{"fc", "fcoe", "iscsi"}
+	// networkTransports are the transports of disks outside the machine, which an armed boot would erase too.
+	networkTransports = []string{"fc", "fcoe", "iscsi"}
 	// mediumMounts are where the first installation has its USB stick mounted, in the order in which a wipe unmounts them.
 	mediumMounts = []string{"/mnt/rootfs", "/mnt/sqfs", "/mnt/livecd", "/mnt/pitdata"}
 	// knownSignatures are the signatures of a node's own installation; those in fileSystems also need a label of ourLabels.
@@ -203,27 +203,27 @@ func Select(devices []Device, role lifecycle.Role) (Selection, error) {
 		if d.Type != "disk" || d.Tran == "usb" || d.RO || d.Size == 0 || strings.HasPrefix(d.Name, cephDevices) {
 			continue
 		}
-		if slices.Contains(networks, d.Tran) {
-			return s, refuse("%s is reached over a storage network (%s), and other machines may use it; disconnect it from this node first", d.Name, d.Tran)
+		if slices.Contains(networkTransports, d.Tran) {
+			return s, newRefusal("%s is reached over a storage network (%s), and other machines may use it; disconnect it from this node first", d.Name, d.Tran)
 		}
-		if d.Tran == "nvme" && !local(d.transport) {
-			return s, refuse("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; disconnect it from this node first", d.Name, d.transport)
+		if d.Tran == "nvme" && !isLocalNVMe(d.transport) {
+			return s, newRefusal("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; disconnect it from this node first", d.Name, d.transport)
 		}
 		disk, err := d.Disk()
 		if err != nil {
 			return s, err
 		}
 		if other, twice := names[disk.ID]; twice {
-			return s, refuse("%s and %s have the same ID, %s: they are two paths to one disk, or a disk and its clone; remove one of them", other, disk.Name, disk.ID)
+			return s, newRefusal("%s and %s have the same ID, %s: they are two paths to one disk, or a disk and its clone; remove one of them", other, disk.Name, disk.ID)
 		}
 		names[disk.ID] = disk.Name
 		if d.carriesSystem() {
-			if err := d.ownThroughout(own, disk); err != nil {
+			if err := d.checkNoForeignData(own, disk); err != nil {
 				return s, err
 			}
 			s.System = append(s.System, disk)
 			if role == lifecycle.Storage {
-				s.release(own, d)
+				s.addSystemVolumes(own, d)
 			}
 			continue
 		}
@@ -231,16 +231,16 @@ func Select(devices []Device, role lifecycle.Role) (Selection, error) {
 			s.Kept = append(s.Kept, disk)
 			continue
 		}
-		if err := s.add(own, d, disk); err != nil {
+		if err := s.addWipeTarget(own, d, disk); err != nil {
 			return s, err
 		}
 	}
 	if role == lifecycle.Storage {
-		if err := s.apart(); err != nil {
+		if err := s.checkSystemDisksSmallest(); err != nil {
 			return s, err
 		}
 	} else if len(s.WipeTargets) == 0 {
-		return s, refuse("no disk would be erased: every one is missing, on USB, read-only or carries the running system")
+		return s, newRefusal("no disk would be erased: every one is missing, on USB, read-only or carries the running system")
 	}
 	byID := func(a, b Disk) int { return strings.Compare(a.ID, b.ID) }
 	slices.SortFunc(s.WipeTargets, byID)
@@ -271,36 +271,36 @@ func (s *Selection) addMedium(d *Device) {
 	}
 }
 
-// release adds the volumes of a storage node's own installation, which are on the disks of the running system.
-func (s *Selection) release(own installation, d *Device) {
+// addSystemVolumes adds the volumes of a storage node's own installation, which are on the disks of the running system.
+func (s *Selection) addSystemVolumes(own installation, d *Device) {
 	d.Walk(func(part *Device) {
 		for _, at := range own.mounts {
 			if part.Mountpoint == at || strings.HasPrefix(part.Mountpoint, at+"/") {
 				s.Umounts = append(s.Umounts, at)
-				s.Groups = append(s.Groups, groupOf(part.Name))
+				s.Groups = append(s.Groups, volumeGroupOf(part.Name))
 			}
 		}
 	})
 }
 
-// apart refuses a storage node whose next boot might install the system on the disk of an OSD: the boot uses the two smallest
+// checkSystemDisksSmallest refuses a storage node whose next boot might install the system on the disk of an OSD: the boot uses the two smallest
 // disks.
-func (s *Selection) apart() error {
+func (s *Selection) checkSystemDisksSmallest() error {
 	if len(s.System) != 2 {
-		return refuse("%d disks carry the running system, and want 2", len(s.System))
+		return newRefusal("the running system is on %d disks, but must be on 2", len(s.System))
 	}
 	for _, osd := range s.Kept {
 		for _, system := range s.System {
 			if osd.Size <= system.Size {
-				return refuse("%s is not larger than %s, which carries the running system: the next boot might install the system on it", osd.Name, system.Name)
+				return newRefusal("%s is not larger than %s, which carries the running system: the next boot might install the system on it", osd.Name, system.Name)
 			}
 		}
 	}
 	return nil
 }
 
-// local reports whether every path to an NVMe disk is inside the machine.
-func local(transport string) bool {
+// isLocalNVMe reports whether every path to an NVMe disk is inside the machine.
+func isLocalNVMe(transport string) bool {
 	paths := strings.Fields(transport)
 	return len(paths) > 0 && !slices.ContainsFunc(paths, func(path string) bool { return path != "pcie" })
 }
@@ -317,24 +317,24 @@ func (d *Device) carriesSystem() bool {
 	return found
 }
 
-// ownThroughout refuses a disk of the running system that may also have foreign data, which the armed boot would erase too.
-func (d *Device) ownThroughout(own installation, disk Disk) (refused error) {
+// checkNoForeignData refuses a disk of the running system that may also have foreign data, which the armed boot would erase too.
+func (d *Device) checkNoForeignData(own installation, disk Disk) (refused error) {
 	d.Walk(func(part *Device) {
-		if why := part.foreign(own); why != "" && refused == nil {
-			refused = refuse("%s (%s) %s; find its owner, or take the disk out of this node", part.Name, disk.ID, why)
+		if why := part.whyForeign(own); why != "" && refused == nil {
+			refused = newRefusal("%s (%s) %s; find its owner, or take the disk out of this node", part.Name, disk.ID, why)
 		}
 	})
 	return refused
 }
 
-// add selects a disk for erasing, unless its content forbids that.
-func (s *Selection) add(own installation, d *Device, disk Disk) error {
+// addWipeTarget selects a disk for erasing, unless its content forbids that.
+func (s *Selection) addWipeTarget(own installation, d *Device, disk Disk) error {
 	var refused error
 	d.Walk(func(part *Device) {
 		if refused != nil {
 			return
 		}
-		refused = s.stack(own, disk, part)
+		refused = s.addDevice(own, disk, part)
 	})
 	if refused != nil {
 		return refused
@@ -344,12 +344,12 @@ func (s *Selection) add(own installation, d *Device, disk Disk) error {
 }
 
 // addDevice checks one device on a disk, and adds the mounts, volume groups, arrays and LUKS containers that the wipe must release.
-func (s *Selection) stack(own installation, disk Disk, d *Device) error {
+func (s *Selection) addDevice(own installation, disk Disk, d *Device) error {
 	if d.Mountpoint != "" && !slices.Contains(own.mounts, d.Mountpoint) {
-		return refuse("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, or take the disk out", d.Name, disk.ID, d.Mountpoint)
+		return newRefusal("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, or take the disk out", d.Name, disk.ID, d.Mountpoint)
 	}
-	if why := d.foreign(own); why != "" {
-		return refuse("%s (%s) %s; find its owner, or take the disk out of this node", d.Name, disk.ID, why)
+	if why := d.whyForeign(own); why != "" {
+		return newRefusal("%s (%s) %s; find its owner, or take the disk out of this node", d.Name, disk.ID, why)
 	}
 	if d.Signature == "LVM2_member" && len(d.Owner) > 0 && d.Owner[0] != "-" {
 		s.Groups = append(s.Groups, d.Owner[0])
@@ -365,53 +365,53 @@ func (s *Selection) stack(own installation, disk Disk, d *Device) error {
 	case strings.HasPrefix(d.Type, "raid"):
 		s.Arrays = append(s.Arrays, d.Name)
 	case d.Type == "lvm":
-		group := groupOf(d.Name)
-		if !own.owns(group) {
-			return refuse("%s (%s) belongs to the volume group %s, which is not of this node's own installation", d.Name, disk.ID, group)
+		group := volumeGroupOf(d.Name)
+		if !own.ownsVolumeGroup(group) {
+			return newRefusal("%s (%s) belongs to the volume group %s, which does not belong to this node's own installation", d.Name, disk.ID, group)
 		}
 		s.Groups = append(s.Groups, group)
 	case d.Type == "crypt" && path.Base(d.Name) == own.crypt:
 		s.Crypts = append(s.Crypts, d.Name)
 	default:
-		return refuse("%s (%s) is held by a device of type %s", d.Name, disk.ID, d.Type)
+		return newRefusal("%s (%s) is held by a device of type %s", d.Name, disk.ID, d.Type)
 	}
 	return nil
 }
 
 // whyForeign returns the reason why the device's content may not belong to this node's own installation. The result is "" for own content, and for an empty device.
-func (d *Device) foreign(own installation) string {
+func (d *Device) whyForeign(own installation) string {
 	switch {
 	case d.Signature == "crypto_LUKS" && d.label == own.crypt && own.crypt != "":
 		return ""
 	case d.Signature == "unreadable":
 		return "cannot be read"
 	case !slices.Contains(knownSignatures, d.Signature):
-		return fmt.Sprintf("carries %q, which is not of this node's own installation", d.Signature)
+		return fmt.Sprintf("carries %q, which does not belong to this node's own installation", d.Signature)
 	case d.Signature == "LVM2_member" && len(d.Owner) == 0:
 		return "belongs to an unknown volume group (see pvs)"
-	case d.Signature == "LVM2_member" && d.Owner[0] != "-" && !own.owns(d.Owner[0]):
-		return fmt.Sprintf("belongs to the volume group %s, which is not of this node's own installation", d.Owner[0])
+	case d.Signature == "LVM2_member" && d.Owner[0] != "-" && !own.ownsVolumeGroup(d.Owner[0]):
+		return fmt.Sprintf("belongs to the volume group %s, which does not belong to this node's own installation", d.Owner[0])
 	case d.Signature == "linux_raid_member" && len(d.Children) == 0: // the content of a running array is checked itself
 		name := strings.TrimPrefix(strings.TrimPrefix(strings.Join(d.Owner, " "), "MD_NAME="), "any:")
 		if !slices.Contains(ourArrays, name) {
-			return fmt.Sprintf("belongs to an array that is not running, and is not of this node's own installation (its name is %q)", name)
+			return fmt.Sprintf("belongs to an array that is not running, and does not belong to this node's own installation (its name is %q)", name)
 		}
 	case slices.Contains(fileSystems, d.Signature) && d.Type != "lvm" && d.Mountpoint == "" && !slices.Contains(ourLabels, d.label):
-		return fmt.Sprintf("has a file system (%s, label %q) that is not of this node's own installation", d.Signature, d.label)
+		return fmt.Sprintf("has a file system (%s, label %q) that does not belong to this node's own installation", d.Signature, d.label)
 	}
 	return ""
 }
 
-// groupOf returns the volume group in the name of a mapped device: "/dev/mapper/metalvg0-CONLIB" is of metalvg0. In such
+// volumeGroupOf returns the volume group in the name of a mapped device: "/dev/mapper/metalvg0-CONLIB" is of metalvg0. In such
 // names a hyphen of the group itself is doubled (lvm(8), "Naming").
-func groupOf(name string) string {
+func volumeGroupOf(name string) string {
 	base := strings.ReplaceAll(path.Base(name), "--", "\x00")
 	group, _, _ := strings.Cut(base, "-")
 	return strings.ReplaceAll(group, "\x00", "-")
 }
 
-// compare returns an error for the first difference between the planned selection and the current one.
-func (s Selection) compare(now Selection) error {
+// checkUnchanged returns an error for the first difference between the planned selection and the current one.
+func (s Selection) checkUnchanged(now Selection) error {
 	ids := func(disks []Disk) []string {
 		var list []string
 		for _, d := range disks {
@@ -434,12 +434,12 @@ func (s Selection) compare(now Selection) error {
 	} {
 		for _, v := range c.now {
 			if !slices.Contains(c.was, v) {
-				return refuse("the %s %s appeared since the plan was made; make a new plan", c.what, v)
+				return newRefusal("the %s %s appeared since the plan was made; make a new plan", c.what, v)
 			}
 		}
 		for _, v := range c.was {
 			if !slices.Contains(c.now, v) {
-				return refuse("the %s %s has disappeared since the plan was made; make a new plan", c.what, v)
+				return newRefusal("the %s %s has disappeared since the plan was made; make a new plan", c.what, v)
 			}
 		}
 	}

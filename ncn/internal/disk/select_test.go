@@ -48,7 +48,7 @@ func TestSelect(t *testing.T) {
 	require.Equal(t, []Disk{{ID: "wwn-0x5002538e1", Size: 480103981056, Model: "SAMSUNG MZ7LH480", Name: "/dev/sda"}}, s.System)
 	require.Equal(t, []string{"/var/lib/containerd"}, s.Umounts)
 	require.Equal(t, []string{"metal-vg0"}, s.Groups)
-	require.NoError(t, s.compare(s))
+	require.NoError(t, s.checkUnchanged(s))
 }
 
 // Arrays and volume groups that lie over several disks are stopped and removed once.
@@ -76,14 +76,14 @@ func TestCompare(t *testing.T) {
 	}
 	was := chosen(listing)
 	renamed := strings.NewReplacer("/dev/nvme0n1", "/dev/nvme7n1").Replace(listing)
-	require.NoError(t, was.compare(chosen(renamed)))
+	require.NoError(t, was.checkUnchanged(chosen(renamed)))
 	for what, text := range map[string]string{
 		"wwn-eui.other":    strings.ReplaceAll(listing, "eui.0025385", "eui.other"),
 		"wwn-0xother":      strings.ReplaceAll(listing, "0x5002538e1", "0xother"),
 		"/var/lib/kubelet": strings.ReplaceAll(listing, "/var/lib/containerd", "/var/lib/kubelet"),
 		"metalother":       strings.ReplaceAll(strings.ReplaceAll(listing, "metal--vg0", "metalother"), "metal-vg0", "metalother"),
 	} {
-		err := was.compare(chosen(text))
+		err := was.checkUnchanged(chosen(text))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, what)
 	}
@@ -109,7 +109,7 @@ func TestGroupOf(t *testing.T) {
 		"/dev/mapper/a----b-c":             "a--b",
 		"/dev/mapper/customer--data-home1": "customer-data",
 	} {
-		require.Equal(t, want, groupOf(name))
+		require.Equal(t, want, volumeGroupOf(name))
 	}
 }
 
@@ -139,7 +139,7 @@ func FuzzParseDisks(f *testing.F) {
 			return
 		}
 		for _, v := range s.WipeTargets {
-			if v.ID == "" || fmt.Sprint(s.compare(s)) != "<nil>" {
+			if v.ID == "" || fmt.Sprint(s.checkUnchanged(s)) != "<nil>" {
 				t.Fatalf("chose %+v", s)
 			}
 		}

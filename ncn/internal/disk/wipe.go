@@ -40,19 +40,19 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "wipe", Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary,
 		Help: "If a disk is mounted, foreign or new: correct that, and make a new plan.",
-		Done: w.isWiped, Before: before, Do: w.wipe,
+		Done: w.isWiped, Before: before, Do: w.wipeDisks,
 	}
 }
 
 // CheckUnchanged refuses if the current selection of disks differs from the selection at planning.
 func (w Wiper) CheckUnchanged(ctx context.Context) error {
-	_, err := w.sameDisks(ctx)
+	_, err := w.checkSameDisks(ctx)
 	return err
 }
 
-// sameDisks lists the disks, selects again, and refuses if the selection differs from the plan. sameDisks returns the digest of
+// checkSameDisks lists the disks, selects again, and refuses if the selection differs from the plan. checkSameDisks returns the digest of
 // the checked listing.
-func (w Wiper) sameDisks(ctx context.Context) (digest string, err error) {
+func (w Wiper) checkSameDisks(ctx context.Context) (digest string, err error) {
 	devices, digest, err := List(ctx, w.Machine)
 	if err != nil {
 		return "", err
@@ -61,7 +61,7 @@ func (w Wiper) sameDisks(ctx context.Context) (digest string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := w.Selection.compare(now); err != nil {
+	if err := w.Selection.checkUnchanged(now); err != nil {
 		return "", err
 	}
 	for i, d := range now.WipeTargets { // use the kernel's current names; both lists are in the order of IDs
@@ -93,22 +93,22 @@ func (w Wiper) CheckNoneAdded(ctx context.Context) error {
 	if err != nil || node.Role == lifecycle.Storage { // its boot uses only the two smallest disks, which Select has checked
 		return err
 	}
-	return Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}.compare(Selection{WipeTargets: now.WipeTargets, System: now.System})
+	return Selection{WipeTargets: w.Selection.WipeTargets, System: w.Selection.System}.checkUnchanged(Selection{WipeTargets: now.WipeTargets, System: now.System})
 }
 
 // wipeDisks starts the wipe on the node, and waits until it has ended.
-func (w Wiper) wipe(ctx context.Context) error {
+func (w Wiper) wipeDisks(ctx context.Context) error {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
-	digest, err := w.sameDisks(ctx)
+	digest, err := w.checkSameDisks(ctx)
 	if err != nil {
 		return err
 	}
 	if err := lifecycle.CheckLease(ctx); err != nil { // again: this process may have been paused, and another one may have ended the run
 		return err
 	}
-	return w.start(ctx, Token(ctx), w.input(digest, w.Selection.WipeTargets))
+	return w.startAndWait(ctx, Token(ctx), w.buildScriptInput(digest, w.Selection.WipeTargets))
 }
 
 // Token identifies the run's wipe on the node, so that a later driver of the run finds it.
@@ -123,7 +123,7 @@ func (w Wiper) MayHaveErased(ctx context.Context) bool {
 	return err != nil || l.boot != w.Machine.BootID || l.writes || !stopped
 }
 
-func (w Wiper) start(ctx context.Context, token, input string) error {
+func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	cmd := machine.Command("ncn.wipe-start", token, fmt.Sprint(e.Epoch))
 	cmd.Stdin = strings.NewReader(input)
@@ -138,7 +138,7 @@ func (w Wiper) start(ctx context.Context, token, input string) error {
 	default:
 		return lifecycle.Unknown.Errorf("the node answered %q", answer)
 	}
-	return w.outcomeUnknown(w.waitEnd(ctx, token))
+	return w.outcomeUnknown(w.waitForCompletion(ctx, token))
 }
 
 // outcomeUnknown returns the error for a wipe that was started and can no longer be observed.
@@ -149,8 +149,8 @@ func (w Wiper) outcomeUnknown(err error) error {
 	return lifecycle.Unknown.Errorf("the erasing was started, and its result is unknown: %w", err)
 }
 
-// input returns the standard input of wipe-start.sh.
-func (w Wiper) input(digest string, victims []Disk) string {
+// buildScriptInput returns the standard input of wipe-start.sh.
+func (w Wiper) buildScriptInput(digest string, victims []Disk) string {
 	var b strings.Builder
 	line := func(tag, value string) { fmt.Fprintf(&b, "%s %s\n", tag, value) }
 	line("xname", w.Machine.Node.XName)
@@ -187,9 +187,9 @@ func (w Wiper) input(digest string, victims []Disk) string {
 }
 
 // waitForCompletion waits until the wipe has ended, and returns its error.
-func (w Wiper) waitEnd(ctx context.Context, token string) error {
+func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 	dead, look := false, w.statusPoller(token)
-	return lifecycle.Wait(ctx, "the erasing on "+w.Machine.Node.Name, cmp.Or(w.Machine.Poll, time.Second), wipeTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, "the wipe on "+w.Machine.Node.Name, cmp.Or(w.Machine.Poll, time.Second), wipeTimeout, func(ctx context.Context) (bool, string, error) {
 		l, err := look(ctx)
 		if err != nil {
 			return false, "", err
@@ -226,9 +226,9 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 	case look.state == "absent" && w.Machine.Node.Role == lifecycle.Storage:
 		return false, lifecycle.Precondition.Errorf("the node was rebooted since the plan was made; make a new plan")
 	case look.state == "absent":
-		return w.areBlank(ctx)
+		return w.areDisksBlank(ctx)
 	}
-	if err := w.waitEnd(ctx, token); err != nil {
+	if err := w.waitForCompletion(ctx, token); err != nil {
 		return false, err
 	}
 	return true, nil
@@ -238,7 +238,7 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	absent, look := 0, w.statusPoller(token)
-	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to tell how far its erasing has come", w.Machine.Interval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
+	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to report the status of its wipe", w.Machine.Interval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
 		if l, err = look(ctx); err != nil {
 			return false, "", err
 		}
@@ -254,13 +254,13 @@ func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err 
 		if l.state == "absent" {
 			absent++
 		}
-		return l.state != "absent" || absent == 2 || !e.Begun, "no erasing has been found", nil
+		return l.state != "absent" || absent == 2 || !e.Begun, "no wipe was found", nil
 	})
 	return l, err
 }
 
 // areDisksBlank reports whether all selected disks are empty. That is the only evidence of the wipe on a node that was rebooted since planning, and so has lost the token.
-func (w Wiper) areBlank(ctx context.Context) (bool, error) {
+func (w Wiper) areDisksBlank(ctx context.Context) (bool, error) {
 	devices, _, err := List(ctx, w.Machine)
 	if err != nil {
 		return false, err
@@ -335,7 +335,7 @@ func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error)
 	case l.state == "refused", l.xname == m.Node.XName && l.uuid == m.UUID:
 		return l, nil // the right machine, or one that has refused this wipe
 	case l.xname == "" || l.uuid == "":
-		return wipeStatus{}, lifecycle.Unavailable.Errorf("the machine does not tell its xname and UUID")
+		return wipeStatus{}, lifecycle.Unavailable.Errorf("the machine does not report its xname and UUID")
 	}
 	return wipeStatus{}, lifecycle.Conflict.Errorf(
 		"another machine answers as %s: it is %s with UUID %s, and the plan is for %s with UUID %s; "+

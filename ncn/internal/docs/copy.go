@@ -38,21 +38,21 @@ func (i Installer) Ensure(ctx context.Context, inventory lifecycle.Inventory, ma
 		return err
 	}
 	if i.File != nil {
-		return i.install(ctx)
+		return i.installWithRetry(ctx)
 	}
-	rpm, from, err := i.fetch(ctx, inventory)
+	rpm, from, err := i.fetchPackage(ctx, inventory)
 	if err != nil {
 		return err
 	}
-	if i.File, err = describe(bytes.NewReader(rpm)); err != nil {
+	if i.File, err = parsePackage(bytes.NewReader(rpm)); err != nil {
 		return lifecycle.Precondition.Errorf("the package docs-csm in /root of %s: %w; replace it", from, err)
 	}
 	i.copied = rpm
-	return i.install(ctx)
+	return i.installWithRetry(ctx)
 }
 
-// fetch reads the package from a master, or else from the backup of a master that has lost it.
-func (i Installer) fetch(ctx context.Context, inventory lifecycle.Inventory) (data []byte, from string, err error) {
+// fetchPackage reads the package from a master, or else from the backup of a master that has lost it.
+func (i Installer) fetchPackage(ctx context.Context, inventory lifecycle.Inventory) (data []byte, from string, err error) {
 	source, err := i.Machine.FindMaster(ctx, inventory, HasPackage)
 	if source == nil && i.ReadSaved != nil {
 		data, unread := i.ReadSaved(ctx, PackagePath)

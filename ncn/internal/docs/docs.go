@@ -74,7 +74,7 @@ func (i Installer) Steps() []lifecycle.Step {
 			}
 			return err
 		},
-		Do: i.install,
+		Do: i.installWithRetry,
 	}}
 }
 
@@ -83,9 +83,9 @@ func (i Installer) isInstalled(ctx context.Context) (bool, error) {
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "installed", err
 }
 
-// install retries after every failure of rpm, because a held lock has no exit status of its own. After a lost answer,
+// installWithRetry retries after every failure of rpm, because a held lock has no exit status of its own. After a lost answer,
 // install first checks whether the package is installed.
-func (i Installer) install(ctx context.Context) error {
+func (i Installer) installWithRetry(ctx context.Context) error {
 	node := i.Machine.Node.Name
 	for try := 1; ; try++ {
 		why, err := i.tryInstall(ctx)
@@ -153,21 +153,21 @@ func Read(path string) (*File, error) {
 	case err != nil:
 		return fail(err)
 	case !info.Mode().IsRegular() || info.Size() > maxSize:
-		return fail(fmt.Errorf("%s is no file of at most 1 GiB", path))
+		return fail(fmt.Errorf("%s is not a regular file of at most 1 GiB", path))
 	}
 	f, err := os.Open(path)
 	if err != nil {
 		return fail(err)
 	}
 	defer func() { _ = f.Close() }()
-	file, err := describe(f)
+	file, err := parsePackage(f)
 	if err != nil {
 		return fail(fmt.Errorf("%s: %w", path, err))
 	}
 	return file, nil
 }
 
-func describe(rpm io.Reader) (*File, error) {
+func parsePackage(rpm io.Reader) (*File, error) {
 	sum := sha256.New()
 	p, err := rpmfile.Read(bufio.NewReader(io.TeeReader(rpm, sum)))
 	if err != nil {

@@ -115,18 +115,18 @@ func (f fencedStore) Put(ctx context.Context, key string, r io.Reader) error {
 // fencedReader returns an error when its driver was replaced in the meantime. It checks at the end of the stream, so that an
 // object is not stored, and once per second, so that a driver that continues in the middle soon stops.
 type fencedReader struct {
-	ctx    context.Context
-	r      io.Reader
-	looked time.Time
+	ctx       context.Context
+	r         io.Reader
+	lastCheck time.Time
 }
 
 func (f *fencedReader) Read(p []byte) (int, error) {
 	n, err := f.r.Read(p)
-	if errors.Is(err, io.EOF) || time.Since(f.looked) > time.Second {
+	if errors.Is(err, io.EOF) || time.Since(f.lastCheck) > time.Second {
 		if lost := lifecycle.CheckLease(f.ctx); lost != nil {
 			return 0, lost
 		}
-		f.looked = time.Now()
+		f.lastCheck = time.Now()
 	}
 	return n, err
 }

@@ -37,8 +37,8 @@ type Backup struct {
 	Prune func(context.Context) error
 }
 
-// contents lists the files of a node to back up.
-type contents struct {
+// backupContents lists the files of a node to back up.
+type backupContents struct {
 	paths    []string        // relative to /
 	required []string        // paths that a node in service has
 	options  []backup.Option // limits of the archive
@@ -53,10 +53,10 @@ const M001 = "ncn-m001"
 const EncryptionKeys = "etc/cray/kubernetes/encryption"
 
 // contentsOf returns the files to back up for a node's role, as in the lifecycle API and CSM's own scripts.
-func contentsOf(node lifecycle.Node) contents {
+func contentsOf(node lifecycle.Node) backupContents {
 	switch node.Role {
 	case lifecycle.Master:
-		c := contents{
+		c := backupContents{
 			paths: []string{
 				"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
 				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", EncryptionKeys, "root/docs-csm-latest.noarch.rpm",
@@ -69,15 +69,15 @@ func contentsOf(node lifecycle.Node) contents {
 		}
 		return c
 	case lifecycle.Worker:
-		return contents{paths: []string{"root/.ssh"}, required: []string{"root/.ssh"}}
+		return backupContents{paths: []string{"root/.ssh"}, required: []string{"root/.ssh"}}
 	case lifecycle.Storage:
-		return contents{
+		return backupContents{
 			paths: []string{"etc/ceph", "var/lib/ceph"}, required: []string{"etc/ceph", "var/lib/ceph"},
 			options: []backup.Option{backup.LinksTo("/dev", "/etc/ceph", "/var/lib/ceph")},
 		}
 	}
 	// Unknown role: accept the archives of all roles.
-	return contents{options: append(OptionsOf(lifecycle.Node{Role: lifecycle.Storage}), backup.LinksTo("/"+EncryptionKeys))}
+	return backupContents{options: append(OptionsOf(lifecycle.Node{Role: lifecycle.Storage}), backup.LinksTo("/"+EncryptionKeys))}
 }
 
 // OptionsOf returns the limits and required paths of the archives of a node's role.
@@ -86,8 +86,8 @@ func OptionsOf(node lifecycle.Node) []backup.Option {
 	return append(c.options, backup.Require(c.required...))
 }
 
-// paths returns the paths to back up, those of the role and the caller's, relative to /.
-func (f Backup) paths() []string {
+// backupPaths returns the paths to back up, those of the role and the caller's, relative to /.
+func (f Backup) backupPaths() []string {
 	paths := contentsOf(f.Machine.Node).paths
 	for _, p := range f.Record.Paths {
 		if p = path.Join(".", strings.TrimLeft(p, "/")); !slices.Contains(paths, p) {
@@ -125,10 +125,10 @@ func (f Backup) CheckSaved(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	made := lifecycle.LastRecord(ctx, "backup")
 	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone && time.Since(made.Time).Abs() < staleAfter
-	if err != nil || isFresh || isUnopened(m) || f.Machine.BootID == "" {
+	if err != nil || isFresh || isSealedUnread(m) || f.Machine.BootID == "" {
 		return err
 	}
-	unsaved, err := f.listUnsaved(ctx, m, f.paths())
+	unsaved, err := f.listUnsaved(ctx, m, f.backupPaths())
 	if err != nil && step.Succeeded(ctx, "wipe") { // only a boot can recover a wiped node that hangs
 		return ctx.Err()
 	}
@@ -138,12 +138,12 @@ func (f Backup) CheckSaved(ctx context.Context) error {
 	return err
 }
 
-// isUnopened reports whether a backup is sealed, and its content unknown.
-func isUnopened(m backup.Manifest) bool { return m.Sealed != nil && len(m.Entries) == 0 }
+// isSealedUnread reports whether a backup is sealed, and its content unknown.
+func isSealedUnread(m backup.Manifest) bool { return m.Sealed != nil && len(m.Entries) == 0 }
 
 // BackupStep makes the backup after the checks in before, and reads it back.
 func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
-	summary, check := "copy "+strings.Join(f.paths(), ", ")+" to "+f.Prefix+", and read it back", f.Machine.CheckSameBoot
+	summary, check := "copy "+strings.Join(f.backupPaths(), ", ")+" to "+f.Prefix+", and read it back", f.Machine.CheckSameBoot
 	if f.Machine.BootID == "" {
 		summary, check = "record the labels and the image of "+f.Machine.Node.Name+" in "+f.Prefix, f.Machine.CheckSilent
 	}
@@ -161,11 +161,11 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 		Help: "Check the backup store. No disk is erased before this step has succeeded.",
 		Done: f.IsComplete, Before: step.All(check, step.All(before...)),
 		Do: func(ctx context.Context) error {
-			paths := f.paths()
+			paths := f.backupPaths()
 			if f.Machine.BootID == "" {
 				paths = nil
 			}
-			if err := f.create(ctx, paths); err != nil {
+			if err := f.createAndVerify(ctx, paths); err != nil {
 				return err
 			}
 			return f.Prune(ctx)
@@ -174,7 +174,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 }
 
 // createAndVerify makes the backup, and reads it back. The required paths may be missing unless the backup is the source of the node's files.
-func (f Backup) create(ctx context.Context, paths []string) (err error) {
+func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error) {
 	if f.Info.Meta, err = json.Marshal(f.Record); err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (f Backup) LacksRequired(ctx context.Context, source string) bool {
 		return source == None
 	}
 	m, err := backup.Load(ctx, f.Store, source, f.Options...)
-	return err == nil && !isUnopened(m) && slices.ContainsFunc(contentsOf(f.Machine.Node).required, func(root string) bool {
+	return err == nil && !isSealedUnread(m) && slices.ContainsFunc(contentsOf(f.Machine.Node).required, func(root string) bool {
 		return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
 			return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
 		})
@@ -223,11 +223,11 @@ func (f Backup) readFiles(ctx context.Context, paths []string, w io.Writer) ([]s
 		return nil, tar.NewWriter(w).Close()
 	}
 	out, err := f.Machine.Run(ctx, backupCommand(paths, w))
-	if err != nil && changing.Match(out.Stderr) {
+	if err != nil && tarFileChangedPattern.Match(out.Stderr) {
 		err = lifecycle.Precondition.Errorf("files changed while they were read; "+
 			"stop what writes them first (on a storage node: systemctl stop ceph.target): %w", err)
 	}
-	return absent(out.Stderr), err
+	return parseAbsentPaths(out.Stderr), err
 }
 
 func backupCommand(paths []string, w io.Writer) lifecycle.Command {
@@ -236,11 +236,11 @@ func backupCommand(paths []string, w io.Writer) lifecycle.Command {
 	return cmd
 }
 
-// changing matches GNU tar's messages about files that were changed, truncated or removed while tar read them.
-var changing = regexp.MustCompile(`: (file changed as|File removed before) we read it|: File shrank by `)
+// tarFileChangedPattern matches GNU tar's messages about files that were changed, truncated or removed while tar read them.
+var tarFileChangedPattern = regexp.MustCompile(`: (file changed as|File removed before) we read it|: File shrank by `)
 
-// absent returns the paths that backup.sh did not find.
-func absent(stderr []byte) []string {
+// parseAbsentPaths returns the paths that backup.sh did not find.
+func parseAbsentPaths(stderr []byte) []string {
 	var paths []string
 	for line := range strings.Lines(string(stderr)) {
 		if p, ok := strings.CutPrefix(strings.TrimSuffix(line, "\n"), "absent "); ok {

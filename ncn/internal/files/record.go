@@ -102,7 +102,7 @@ func (f Backup) ReadState(ctx context.Context, id machine.Identity) (s State, er
 	if s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name); err != nil {
 		return s, err
 	}
-	if err := f.readLast(ctx, id, &s); err != nil {
+	if err := f.readLatestRecord(ctx, id, &s); err != nil {
 		return s, err
 	}
 	stage := id.Mark.Stage
@@ -124,7 +124,7 @@ func (f Backup) ReadState(ctx context.Context, id machine.Identity) (s State, er
 	return s, nil
 }
 
-func (f Backup) readLast(ctx context.Context, id machine.Identity, s *State) error {
+func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *State) error {
 	for _, b := range s.Backups {
 		m, err := backup.Load(ctx, f.Store, b.Prefix, f.Options...)
 		if err != nil && !isUnusable(err) {
@@ -164,7 +164,7 @@ func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
 		return s, err
 	}
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
-	unsaved, err := f.listUnsaved(ctx, m, f.paths())
+	unsaved, err := f.listUnsaved(ctx, m, f.backupPaths())
 	if len(unsaved) > 0 && s.Stage == Restoring && s.Last.Source == s.Source && s.Newest() != s.Source {
 		// The interrupted restore has saved the files that it was going to replace.
 		if saved, unread := backup.Verify(ctx, f.Store, s.Newest(), f.Options...); unread == nil {
@@ -198,14 +198,14 @@ func (f Backup) listUnsaved(ctx context.Context, m backup.Manifest, roots []stri
 		return nil, nil
 	}
 	slices.Sort(changed)
-	now, err := f.find(ctx, changed)
-	saved := expected(m)
+	now, err := f.statPaths(ctx, changed)
+	saved := expectedStats(m)
 	isSaved := func(name string) bool { return now[name].sum == "" || now[name].sum == saved[name].sum }
 	return slices.DeleteFunc(slices.Compact(changed), isSaved), err
 }
 
 // overwrittenBy returns those of the files that a restore of m would replace.
 func overwrittenBy(m backup.Manifest, names []string) []string {
-	saved := expected(m)
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return saved[name] == found{} })
+	saved := expectedStats(m)
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return saved[name] == fileStat{} })
 }

@@ -26,7 +26,7 @@ func (f Backup) RestoreSteps() []lifecycle.Step {
 	steps := []lifecycle.Step{f.restoreStep()}
 	if f.Machine.Node.Name == M001 && f.hasArchive() {
 		steps = append(steps, lifecycle.Step{
-			ID: "site-network", Effect: lifecycle.Idempotent, Summary: "configure lan0 of " + M001 + " anew (wicked ifreload)",
+			ID: "site-network", Effect: lifecycle.Idempotent, Summary: "reconfigure lan0 of " + M001 + " (wicked ifreload)",
 			Help: "Run wicked ifreload lan0 on the node.",
 			Do: func(ctx context.Context) error {
 				return f.Machine.Change(ctx, "ncn.reload-network", "lan0")
@@ -64,40 +64,40 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 }
 
 func (f Backup) restoreStep() lifecycle.Step {
-	summary := "put the files of " + f.Source + " back"
+	summary := "restore the files of " + f.Source
 	if !f.hasArchive() {
 		summary = "keep the files that " + f.Machine.Node.Name + " has"
 	}
 	return lifecycle.Step{
 		ID: "restore", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup and the node's file systems.",
-		Done: f.isRestored, Before: step.All(f.mayRestore, f.checkStillBlank),
+		Done: f.isRestored, Before: step.All(f.checkMayRestore, f.checkStillBlank),
 		Do: func(ctx context.Context) error {
 			id, err := f.Machine.Identify(ctx)
 			if err == nil && id.Mark.Stage == "" {
 				var isKept bool
 				if isKept, err = f.hasKeptVolumes(ctx); isKept {
-					lifecycle.Remark(ctx, "Ceph's files have outlasted the installation, and are kept")
+					lifecycle.Remark(ctx, "Ceph's files have survived the installation, and are kept")
 					kept := f
 					kept.Source = Current
-					return kept.mark(ctx, id, Returning)
+					return kept.writeStageMark(ctx, id, Returning)
 				}
 			}
 			if err == nil && f.hasArchive() {
-				err = f.restore(ctx, func(ctx context.Context, m backup.Manifest) error {
+				err = f.restoreArchive(ctx, func(ctx context.Context, m backup.Manifest) error {
 					if err := f.saveReplaced(ctx, m); err != nil {
 						return err
 					}
-					return f.mark(ctx, id, Restoring)
+					return f.writeStageMark(ctx, id, Restoring)
 				})
 			}
 			if err != nil {
 				return err
 			}
 			if f.Installs || id.Mark.Stage == Returning {
-				return f.mark(ctx, id, Returning)
+				return f.writeStageMark(ctx, id, Returning)
 			}
-			return f.mark(ctx, id, Restored)
+			return f.writeStageMark(ctx, id, Restored)
 		},
 	}
 }
@@ -115,18 +115,18 @@ func (f Backup) hasKeptVolumes(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
-	keyrings := slices.DeleteFunc(paths(m), func(name string) bool {
+	keyrings := slices.DeleteFunc(manifestPaths(m), func(name string) bool {
 		isOfDaemon, _ := path.Match("var/lib/ceph/*/*/keyring", name)
 		return !isOfDaemon
 	})
 	if err != nil || len(keyrings) == 0 {
 		return false, err
 	}
-	now, err := f.find(ctx, keyrings)
+	now, err := f.statPaths(ctx, keyrings)
 	return len(now) > 0, err
 }
 
-func (f Backup) mark(ctx context.Context, id machine.Identity, stage string) error {
+func (f Backup) writeStageMark(ctx context.Context, id machine.Identity, stage string) error {
 	if id.Mark.Stage == "" && f.Installs {
 		id.Mark.Image = boot.ImageOf(id.CmdLine)
 	}
@@ -144,26 +144,26 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 		return err == nil && isMarked, err
 	}
 	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
-	if err != nil || isUnopened(m) || !isMarked {
+	if err != nil || isSealedUnread(m) || !isMarked {
 		return false, err
 	}
-	now, err := f.find(ctx, paths(m))
-	return err == nil && differs(m, now) == "", err
+	now, err := f.statPaths(ctx, manifestPaths(m))
+	return err == nil && firstMismatch(m, now) == "", err
 }
 
 // restoreArchive restores the source backup. It calls before once the archive is verified and no directory conflicts with it.
-func (f Backup) restore(ctx context.Context, before func(context.Context, backup.Manifest) error) error {
+func (f Backup) restoreArchive(ctx context.Context, before func(context.Context, backup.Manifest) error) error {
 	m, err := backup.Restore(ctx, f.Store, f.Source, func(ctx context.Context, tar io.Reader, m backup.Manifest) error {
-		had, err := f.find(ctx, paths(m))
-		if err := cmp.Or(err, lifecycle.CheckLease(ctx), f.inTheWay(m, had)); err != nil {
+		had, err := f.statPaths(ctx, manifestPaths(m))
+		if err := cmp.Or(err, lifecycle.CheckLease(ctx), f.checkNoDirectoryConflict(m, had)); err != nil {
 			return err
 		}
 		if err := before(ctx, m); err != nil {
 			return err
 		}
-		lifecycle.Notify(ctx, "the files of "+f.Machine.Node.Name, effects(m, had))
-		if err = f.unpack(ctx, tar, m); errors.Is(err, lifecycle.Unknown) { // I9
-			if now, unseen := f.find(ctx, paths(m)); unseen == nil && differs(m, now) == "" {
+		lifecycle.Notify(ctx, "the files of "+f.Machine.Node.Name, summarizeChanges(m, had))
+		if err = f.unpackOnNode(ctx, tar, m); errors.Is(err, lifecycle.Unknown) { // I9
+			if now, unseen := f.statPaths(ctx, manifestPaths(m)); unseen == nil && firstMismatch(m, now) == "" {
 				return nil
 			}
 		}
@@ -172,8 +172,8 @@ func (f Backup) restore(ctx context.Context, before func(context.Context, backup
 	if err != nil {
 		return err
 	}
-	now, err := f.find(ctx, paths(m))
-	if path := differs(m, now); err == nil && path != "" {
+	now, err := f.statPaths(ctx, manifestPaths(m))
+	if path := firstMismatch(m, now); err == nil && path != "" {
 		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system", path)
 	}
 	return err
@@ -186,7 +186,7 @@ func (f Backup) saveReplaced(ctx context.Context, m backup.Manifest) error {
 	if unsaved = overwrittenBy(m, unsaved); err != nil || len(unsaved) == 0 {
 		return err
 	}
-	now, err := f.find(ctx, unsaved)
+	now, err := f.statPaths(ctx, unsaved)
 	if unsaved = slices.DeleteFunc(unsaved, func(name string) bool { return !now[name].isFile() }); len(unsaved) == 0 {
 		return err
 	}
@@ -197,13 +197,13 @@ func (f Backup) saveReplaced(ctx context.Context, m backup.Manifest) error {
 	f.Info.Run, f.Record.Source = f.Info.Run+".replaced", f.Source
 	f.Prefix = backup.Prefix(f.Machine.Node.Name, NextTime(all, f.Info.Created), f.Info.Run)
 	lifecycle.Remark(ctx, "the replaced files are in "+f.Prefix)
-	return f.create(ctx, unsaved)
+	return f.createAndVerify(ctx, unsaved)
 }
 
 // topPaths returns the entries of a manifest that lie in no other entry.
 func topPaths(m backup.Manifest) []string {
-	all := expected(m)
-	return slices.DeleteFunc(paths(m), func(name string) bool { return name == "." || all[path.Dir(name)] != found{} })
+	all := expectedStats(m)
+	return slices.DeleteFunc(manifestPaths(m), func(name string) bool { return name == "." || all[path.Dir(name)] != fileStat{} })
 }
 
 // FinishStep records on the node that its rebuild is complete.
@@ -223,13 +223,13 @@ func (f Backup) FinishStep() lifecycle.Step {
 			if err != nil {
 				return err
 			}
-			return f.mark(ctx, id, Restored)
+			return f.writeStageMark(ctx, id, Restored)
 		},
 	}
 }
 
-// mayRestore refuses another machine than the plan's, and a node on which Ceph runs.
-func (f Backup) mayRestore(ctx context.Context) error {
+// checkMayRestore refuses another machine than the plan's, and a node on which Ceph runs.
+func (f Backup) checkMayRestore(ctx context.Context) error {
 	if id, err := f.Machine.Identify(ctx); err != nil || id.Ceph == "" || !f.hasArchive() {
 		return err
 	}
@@ -255,18 +255,18 @@ func (f Backup) checkStillBlank(ctx context.Context) error {
 	return err
 }
 
-// found is the output of sums.sh for a path.
-type found struct {
-	what string // mode and owner
-	sum  string // of the content, or of the target of a symbolic link
+// fileStat is the output of sums.sh for a path.
+type fileStat struct {
+	modeAndOwner string // mode and owner
+	sum          string // of the content, or of the target of a symbolic link
 }
 
-func (f found) isDir() bool { return strings.HasPrefix(f.what, "4") } // the type is the first digit of the mode: inode(7)
+func (f fileStat) isDir() bool { return strings.HasPrefix(f.modeAndOwner, "4") } // the type is the first digit of the mode: inode(7)
 
-func (f found) isFile() bool { return strings.HasPrefix(f.what, "8") }
+func (f fileStat) isFile() bool { return strings.HasPrefix(f.modeAndOwner, "8") }
 
-// paths returns the paths of all entries of a manifest.
-func paths(m backup.Manifest) []string {
+// manifestPaths returns the paths of all entries of a manifest.
+func manifestPaths(m backup.Manifest) []string {
 	var all []string
 	for _, e := range m.Entries {
 		all = append(all, e.Path)
@@ -274,28 +274,28 @@ func paths(m backup.Manifest) []string {
 	return all
 }
 
-// find reads the state of these paths on the node. Missing paths are left out.
-func (f Backup) find(ctx context.Context, paths []string) (map[string]found, error) {
+// statPaths reads the state of these paths on the node. Missing paths are left out.
+func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileStat, error) {
 	var out bytes.Buffer // the output can exceed the limit of Result
 	cmd := machine.Command("ncn.sums", machine.Counted(paths)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
 		return nil, err
 	}
-	all := map[string]found{}
+	all := map[string]fileStat{}
 	for line := range strings.Lines(out.String()) {
 		what, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
 		sum, path, _ := strings.Cut(rest, " ")
 		if what != "absent" {
-			all[path] = found{what, sum}
+			all[path] = fileStat{what, sum}
 		}
 	}
 	return all, nil
 }
 
-// differs returns the first path that differs from the manifest, or "".
-func differs(m backup.Manifest, now map[string]found) string {
-	should := expected(m)
+// firstMismatch returns the first path that differs from the manifest, or "".
+func firstMismatch(m backup.Manifest, now map[string]fileStat) string {
+	should := expectedStats(m)
 	for _, e := range m.Entries {
 		if now[e.Path] != should[e.Path] {
 			return e.Path
@@ -304,18 +304,18 @@ func differs(m backup.Manifest, now map[string]found) string {
 	return ""
 }
 
-// expected returns what sums.sh prints for the restored entries of a manifest.
-func expected(m backup.Manifest) map[string]found {
-	should := map[string]found{}
+// expectedStats returns what sums.sh prints for the restored entries of a manifest.
+func expectedStats(m backup.Manifest) map[string]fileStat {
+	should := map[string]fileStat{}
 	for _, e := range m.Entries {
 		what := func(kind uint32) string { return fmt.Sprintf("%x:%d:%d", kind|uint32(e.Mode), e.UID, e.GID) }
 		switch e.Type { // it is the first digit of the mode: inode(7)
 		case backup.File:
-			should[e.Path] = found{what(0x8000), e.SHA256}
+			should[e.Path] = fileStat{what(0x8000), e.SHA256}
 		case backup.Dir:
-			should[e.Path] = found{what(0x4000), "-"}
+			should[e.Path] = fileStat{what(0x4000), "-"}
 		case backup.Symlink:
-			should[e.Path] = found{what(0xa000), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link)))}
+			should[e.Path] = fileStat{what(0xa000), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link)))}
 		case backup.Link:
 			should[e.Path] = should[e.Link]
 		}
@@ -323,8 +323,8 @@ func expected(m backup.Manifest) map[string]found {
 	return should
 }
 
-// inTheWay refuses a directory on the node where the backup has a file or a link. Its content would be lost.
-func (f Backup) inTheWay(m backup.Manifest, had map[string]found) error {
+// checkNoDirectoryConflict refuses a directory on the node where the backup has a file or a link. Its content would be lost.
+func (f Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileStat) error {
 	for _, e := range m.Entries {
 		if e.Type != backup.Dir && had[e.Path].isDir() {
 			return lifecycle.Precondition.Errorf(
@@ -334,8 +334,8 @@ func (f Backup) inTheWay(m backup.Manifest, had map[string]found) error {
 	return nil
 }
 
-// effects describes how many files a restore adds and replaces.
-func effects(m backup.Manifest, had map[string]found) string {
+// summarizeChanges describes how many files a restore adds and replaces.
+func summarizeChanges(m backup.Manifest, had map[string]fileStat) string {
 	sums := map[string]string{}
 	for path, f := range had {
 		sums[path] = f.sum

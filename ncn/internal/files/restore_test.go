@@ -93,8 +93,8 @@ type toolbox struct {
 	path  string
 }
 
-// toolboxes are those that this machine has: its own, and busybox.
-func toolboxes(t *testing.T) []toolbox {
+// listToolboxes returns the toolboxes of this machine: its own programs, and busybox.
+func listToolboxes(t *testing.T) []toolbox {
 	t.Helper()
 	all := []toolbox{{"sh", []string{"/bin/sh"}, ""}}
 	if busybox, err := exec.LookPath("busybox"); err == nil {
@@ -111,12 +111,12 @@ func toolboxes(t *testing.T) []toolbox {
 // tree is a directory that is backed up and restored.
 type tree struct{ dir string }
 
-func (tr tree) at(name string) string { return filepath.Join(tr.dir, name) }
+func (tr tree) pathOf(name string) string { return filepath.Join(tr.dir, name) }
 
-// put makes a file, a directory ("name/") or a symbolic link ("-> target").
-func (tr tree) put(t *testing.T, name, content string, mode uint32, owner int) {
+// putEntry makes a file, a directory ("name/") or a symbolic link ("-> target").
+func (tr tree) putEntry(t *testing.T, name, content string, mode uint32, owner int) {
 	t.Helper()
-	at := tr.at(name)
+	at := tr.pathOf(name)
 	target, link := strings.CutPrefix(content, "-> ")
 	switch {
 	case strings.HasSuffix(name, "/"):
@@ -137,8 +137,8 @@ func (tr tree) put(t *testing.T, name, content string, mode uint32, owner int) {
 // state is what is known of a path, by its name.
 type state map[string]string
 
-// look describes everything in the tree but the directories in which a restore unpacks, which only their owner may enter.
-func (tr tree) look(t *testing.T) (all state, left int) {
+// snapshotTree describes everything in the tree but the directories in which a restore unpacks, which only their owner may enter.
+func (tr tree) snapshotTree(t *testing.T) (all state, left int) {
 	t.Helper()
 	all = state{}
 	require.NoError(t, filepath.WalkDir(tr.dir, func(name string, d fs.DirEntry, err error) error {
@@ -177,8 +177,8 @@ func (tr tree) look(t *testing.T) (all state, left int) {
 	return all, left
 }
 
-// restoring is a backup of a tree, which is restored with the real scripts.
-type restoring struct {
+// restoreFixture is a backup of a tree, for a restore with the real scripts.
+type restoreFixture struct {
 	tree
 	backup   Backup
 	box      toolbox
@@ -186,7 +186,7 @@ type restoring struct {
 	damage   func(t *testing.T)
 }
 
-func startRestoring(t *testing.T, box toolbox) *restoring {
+func newRestoreFixture(t *testing.T, box toolbox) *restoreFixture {
 	t.Helper()
 	if os.Geteuid() != 0 {
 		t.Skip("SKIPPED a restore in a real shell: the scripts are root's")
@@ -226,18 +226,18 @@ func startRestoring(t *testing.T, box toolbox) *restoring {
 		{"was a link to a directory/", "", 0o700, 0},
 		{"was a link to a directory/file", "in it", 0o600, 0},
 	} {
-		tr.put(t, f.name, f.content, f.mode, f.owner)
+		tr.putEntry(t, f.name, f.content, f.mode, f.owner)
 	}
-	require.NoError(t, os.Link(tr.at("ssh/config"), tr.at("ssh/hard")))
-	was, _ := tr.look(t)
+	require.NoError(t, os.Link(tr.pathOf("ssh/config"), tr.pathOf("ssh/hard")))
+	was, _ := tr.snapshotTree(t)
 
 	node := lifecycle.Node{Name: "ncn-w001", XName: "x3000c0s7b0n0"}
 	created := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	prefix := backup.Prefix(node.Name, created, "run-1")
-	r := &restoring{tree: tr, box: box, was: was}
+	r := &restoreFixture{tree: tr, box: box, was: was}
 	r.backup = Backup{
-		Machine: machine.Machine{Node: node, Exec: r.runner(0)}, Store: dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
-		Options: append(OptionsOf(node), backup.LinksTo(tr.at("ssh"))),
+		Machine: machine.Machine{Node: node, Exec: r.newRunner(0)}, Store: dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
+		Options: append(OptionsOf(node), backup.LinksTo(tr.pathOf("ssh"))),
 	}
 	r.backUp(t)
 
@@ -246,23 +246,23 @@ func startRestoring(t *testing.T, box toolbox) *restoring {
 		entries, err := os.ReadDir(tr.dir)
 		require.NoError(t, err)
 		for _, e := range entries {
-			require.NoError(t, os.RemoveAll(tr.at(e.Name())))
+			require.NoError(t, os.RemoveAll(tr.pathOf(e.Name())))
 		}
-		tr.put(t, "ssh/", "", 0o755, 7)
-		tr.put(t, "ssh/authorized_keys", strings.Repeat("ssh-ed25519 OLD admin\n", 300), 0o600, 0)
-		tr.put(t, "ssh/config", "other", 0o600, 0)
-		tr.put(t, "ssh/was a link ", "a file", 0o600, 0)
-		tr.put(t, "ssh/above", "a file", 0o600, 0)
-		tr.put(t, "ssh/came later", "stays", 0o600, 0)
-		tr.put(t, "ceph/", "", 0o700, 0)
-		tr.put(t, "ceph/osd/", "", 0o2755, 167)
-		tr.put(t, "was a link to a directory", "-> ssh", 0o777, 0)
-		r.now, _ = tr.look(t)
+		tr.putEntry(t, "ssh/", "", 0o755, 7)
+		tr.putEntry(t, "ssh/authorized_keys", strings.Repeat("ssh-ed25519 OLD admin\n", 300), 0o600, 0)
+		tr.putEntry(t, "ssh/config", "other", 0o600, 0)
+		tr.putEntry(t, "ssh/was a link ", "a file", 0o600, 0)
+		tr.putEntry(t, "ssh/above", "a file", 0o600, 0)
+		tr.putEntry(t, "ssh/came later", "stays", 0o600, 0)
+		tr.putEntry(t, "ceph/", "", 0o700, 0)
+		tr.putEntry(t, "ceph/osd/", "", 0o2755, 167)
+		tr.putEntry(t, "was a link to a directory", "-> ssh", 0o777, 0)
+		r.now, _ = tr.snapshotTree(t)
 	}
 	return r
 }
 
-func (r *restoring) backUp(t *testing.T) {
+func (r *restoreFixture) backUp(t *testing.T) {
 	t.Helper()
 	node := r.backup.Machine.Node
 	_, err := backup.Create(t.Context(), r.backup.Store, r.backup.Prefix, backup.Info{Host: node.Name, XName: node.XName, Run: "run-1"},
@@ -273,22 +273,22 @@ func (r *restoring) backUp(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func (r *restoring) runner(kill int) shellRunner {
+func (r *restoreFixture) newRunner(kill int) shellRunner {
 	return shellRunner{r.box.shell, r.box.path, kill, 0}
 }
 
-func (r *restoring) restore(ctx context.Context, runner lifecycle.Runner) error {
+func (r *restoreFixture) runRestore(ctx context.Context, runner lifecycle.Runner) error {
 	b := r.backup
 	b.Machine.Exec = runner
 	b.Source = b.Prefix
-	return b.restore(ctx, func(context.Context, backup.Manifest) error { return nil })
+	return b.restoreArchive(ctx, func(context.Context, backup.Manifest) error { return nil })
 }
 
 // requireOldOrNew fails when something is neither as it was before the restore nor as it is after it. A directory that gets
 // another mode and another owner may meanwhile have fewer permissions than before and after.
-func (r *restoring) requireOldOrNew(t *testing.T, where string) {
+func (r *restoreFixture) requireOldOrNew(t *testing.T, where string) {
 	t.Helper()
-	is, _ := r.look(t)
+	is, _ := r.snapshotTree(t)
 	for name := range r.now {
 		if _, there := is[name]; !there {
 			require.Contains(t, []string{"was a link to a directory", "ssh/above"}, name, "%s: it is gone", where)
@@ -299,31 +299,31 @@ func (r *restoring) requireOldOrNew(t *testing.T, where string) {
 		if text == old || text == wanted {
 			continue
 		}
-		mode, dir := permissions(text)
-		before, _ := permissions(old)
-		after, _ := permissions(wanted)
+		mode, dir := parsePermissions(text)
+		before, _ := parsePermissions(old)
+		after, _ := parsePermissions(wanted)
 		require.True(t, dir && old != "" && wanted != "" && mode&^before == 0 && mode&^after == 0,
 			"%s: %s is neither the old nor the new one:\n%s\nold: %s\nnew: %s", where, name, text, old, wanted)
 	}
 }
 
-func permissions(text string) (mode uint64, dir bool) {
+func parsePermissions(text string) (mode uint64, dir bool) {
 	first, _, _ := strings.Cut(text, " ")
 	all, _ := strconv.ParseUint(first, 8, 32)
 	return all & 0o777, all&0o170000 == 0o040000
 }
 
 // requireRestored fails when a restore has not ended as it should, or has left something.
-func (r *restoring) requireRestored(t *testing.T, where string) {
+func (r *restoreFixture) requireRestored(t *testing.T, where string) {
 	t.Helper()
-	is, left := r.look(t)
+	is, left := r.snapshotTree(t)
 	require.Zero(t, left, "%s: directories of a restore", where)
 	want := maps.Clone(r.was)
 	want["ssh/came later"] = r.now["ssh/came later"]
 	require.Empty(t, cmp.Diff(want, is), where)
-	one, err := os.Stat(r.at("ssh/config"))
+	one, err := os.Stat(r.pathOf("ssh/config"))
 	require.NoError(t, err)
-	two, err := os.Stat(r.at("ssh/hard"))
+	two, err := os.Stat(r.pathOf("ssh/hard"))
 	require.NoError(t, err)
 	require.True(t, os.SameFile(one, two), "%s: the hard link", where)
 }
@@ -335,12 +335,12 @@ func TestRestoreKilledAtAnyByte(t *testing.T) {
 	if testing.Short() {
 		kills = 10
 	}
-	for _, box := range toolboxes(t) {
+	for _, box := range listToolboxes(t) {
 		t.Run(box.name, func(t *testing.T) {
-			r := startRestoring(t, box)
-			counting := &countingRunner{Runner: r.runner(0)}
+			r := newRestoreFixture(t, box)
+			counting := &countingRunner{Runner: r.newRunner(0)}
 			r.damage(t)
-			require.NoError(t, r.restore(t.Context(), counting))
+			require.NoError(t, r.runRestore(t.Context(), counting))
 			r.requireRestored(t, "undisturbed")
 			seed := uint64(time.Now().UnixNano())
 			t.Logf("%d bytes, seed %d", counting.n, seed)
@@ -349,11 +349,11 @@ func TestRestoreKilledAtAnyByte(t *testing.T) {
 				at := 1 + chance.IntN(counting.n)
 				where := fmt.Sprintf("killed after %d of %d bytes", at, counting.n)
 				r.damage(t)
-				err := r.restore(t.Context(), r.runner(at))
+				err := r.runRestore(t.Context(), r.newRunner(at))
 				require.ErrorIs(t, err, errKilledShell, where)
 				r.requireOldOrNew(t, where)
 				if i%20 == 0 {
-					require.NoError(t, r.restore(t.Context(), r.runner(0)), where)
+					require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)), where)
 					r.requireRestored(t, where)
 				}
 			}
@@ -389,7 +389,7 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts hundreds of shells")
 	}
-	r := startRestoring(t, toolbox{"sh", []string{"/bin/sh"}, ""})
+	r := newRestoreFixture(t, toolbox{"sh", []string{"/bin/sh"}, ""})
 	for k := 1; ; k++ {
 		where := fmt.Sprintf("killed before command %d", k)
 		bin := t.TempDir()
@@ -400,9 +400,9 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 			require.NoError(t, os.WriteFile(filepath.Join(bin, name), []byte(script), 0o700))
 		}
 		r.damage(t)
-		runner := r.runner(0)
+		runner := r.newRunner(0)
 		runner.path = bin + ":" + os.Getenv("PATH")
-		err := r.restore(t.Context(), runner)
+		err := r.runRestore(t.Context(), runner)
 		r.requireOldOrNew(t, where)
 		if err == nil {
 			require.Greater(t, k, 20, "commands were to be killed")
@@ -410,7 +410,7 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 			return
 		}
 		if k%5 == 0 {
-			require.NoError(t, r.restore(t.Context(), r.runner(0)), where)
+			require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)), where)
 			r.requireRestored(t, where)
 		}
 	}
@@ -418,19 +418,19 @@ func TestRestoreKilledBeforeAnyCommand(t *testing.T) {
 
 // An archive that arrives in part changes nothing, wherever it ends: tar takes one that ends between two files for whole.
 func TestRestoreOfAPartChangesNothing(t *testing.T) {
-	for _, box := range toolboxes(t) {
+	for _, box := range listToolboxes(t) {
 		t.Run(box.name, func(t *testing.T) {
-			r := startRestoring(t, box)
+			r := newRestoreFixture(t, box)
 			r.damage(t)
-			counting := &countingRunner{Runner: r.runner(0)}
-			require.NoError(t, r.restore(t.Context(), counting))
+			counting := &countingRunner{Runner: r.newRunner(0)}
+			require.NoError(t, r.runRestore(t.Context(), counting))
 			r.damage(t)
 			const blocks = 4 // of the end marker and the list of steps, which are there or not
 			for at := counting.args + 512; at < counting.n-blocks*512; at += 512 {
-				runner := r.runner(0)
+				runner := r.newRunner(0)
 				runner.end = at
-				require.Error(t, r.restore(t.Context(), runner))
-				is, left := r.look(t)
+				require.Error(t, r.runRestore(t.Context(), runner))
+				is, left := r.snapshotTree(t)
 				require.Empty(t, cmp.Diff(r.now, is), "after %d of %d bytes", at, counting.n)
 				require.Zero(t, left)
 			}
@@ -456,10 +456,10 @@ func (s *changingStore) Get(ctx context.Context, key string) (io.ReadCloser, err
 
 // An archive that changes after it was verified changes nothing on the node.
 func TestRestoreOfAnArchiveThatChanged(t *testing.T) {
-	r := startRestoring(t, toolbox{"sh", []string{"/bin/sh"}, ""})
+	r := newRestoreFixture(t, toolbox{"sh", []string{"/bin/sh"}, ""})
 	good := r.backup.Store
 	evil := strings.Replace(strings.Repeat("ssh-ed25519 GOOD admin\n", 400), "GOOD", "EVIL", 1)
-	r.put(t, "ssh/authorized_keys", evil, 0o600, 0)
+	r.putEntry(t, "ssh/authorized_keys", evil, 0o600, 0)
 	r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	r.backUp(t)
 	objects, err := r.backup.Store.List(t.Context(), r.backup.Prefix)
@@ -472,10 +472,10 @@ func TestRestoreOfAnArchiveThatChanged(t *testing.T) {
 
 	r.damage(t)
 	r.backup.Store = &changingStore{Store: good, other: other}
-	err = r.restore(t.Context(), r.runner(0))
+	err = r.runRestore(t.Context(), r.newRunner(0))
 	require.ErrorIs(t, err, lifecycle.Conflict)
 	require.ErrorContains(t, err, "the archive changed while it was restored")
-	is, left := r.look(t)
+	is, left := r.snapshotTree(t)
 	require.Empty(t, cmp.Diff(r.now, is))
 	require.Zero(t, left)
 }
@@ -487,28 +487,28 @@ func TestRestoreIntoManyDirectories(t *testing.T) {
 	}
 	const dirs, limit = 200, 128 << 10 // bytes of arguments, the least that Linux has
 	small := []string{"/bin/sh", "-c", `ulimit -s 512 && exec /bin/sh "$@"`, "sh"}
-	r := startRestoring(t, toolbox{"sh", small, ""})
+	r := newRestoreFixture(t, toolbox{"sh", small, ""})
 	long := strings.Repeat(strings.Repeat("d", 200)+"/", 4)
 	require.Greater(t, dirs*len(long), limit)
 	for i := range dirs {
-		r.put(t, fmt.Sprintf("%s%d/", long, i), "", 0o750, 3)
-		r.put(t, fmt.Sprintf("%s%d/file", long, i), "good", 0o640, 3)
+		r.putEntry(t, fmt.Sprintf("%s%d/", long, i), "", 0o750, 3)
+		r.putEntry(t, fmt.Sprintf("%s%d/file", long, i), "good", 0o640, 3)
 	}
 	r.backup.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	r.backUp(t)
-	want, _ := r.look(t)
+	want, _ := r.snapshotTree(t)
 	for i := range dirs {
-		r.put(t, fmt.Sprintf("%s%d/file", long, i), "changed", 0o600, 0)
+		r.putEntry(t, fmt.Sprintf("%s%d/file", long, i), "changed", 0o600, 0)
 	}
-	require.NoError(t, r.restore(t.Context(), r.runner(0)))
-	is, left := r.look(t)
+	require.NoError(t, r.runRestore(t.Context(), r.newRunner(0)))
+	is, left := r.snapshotTree(t)
 	require.Empty(t, cmp.Diff(want, is))
 	require.Zero(t, left)
 }
 
 // GNU tar would read \t in a path that is asked for as a tab.
 func TestBackupOfPathWithBackslash(t *testing.T) {
-	for _, box := range toolboxes(t) {
+	for _, box := range listToolboxes(t) {
 		file := filepath.Join(t.TempDir(), `with\tbackslash`)
 		require.NoError(t, os.WriteFile(file, nil, 0o600))
 		var out bytes.Buffer

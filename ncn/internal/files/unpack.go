@@ -22,28 +22,28 @@ import (
 // unpackName is the beginning of the names of directories in which restore.sh unpacks files. backup.sh skips these directories.
 const unpackName = ".lifecycle-restore-"
 
-// unpack sends the files of an archive to the node. No file on the node changes before files was read to its end without an
+// unpackOnNode sends the files of an archive to the node. No file on the node changes before files was read to its end without an
 // error, which proves that the archive agrees with the manifest.
-func (f Backup) unpack(ctx context.Context, files io.Reader, m backup.Manifest) error {
-	there, err := f.find(ctx, directories(m))
+func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Manifest) error {
+	there, err := f.statPaths(ctx, listDirectories(m))
 	if err != nil {
 		return err
 	}
-	u := newUnpacking(m, there)
+	u := newUnpackPlan(m, there)
 	r, sent := io.Pipe()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		sent.CloseWithError(guard.Call("the packing", func() error { return u.pack(sent, fence.NewReader(ctx, files)) }))
+		sent.CloseWithError(guard.Call("the packing", func() error { return u.writeArchive(sent, fence.NewReader(ctx, files)) }))
 	})
 	defer wg.Wait()
 	defer func() { _ = r.Close() }()
-	_, err = f.Machine.Run(ctx, restoreCommand(u.args(), r))
+	_, err = f.Machine.Run(ctx, restoreCommand(u.scriptArgs(), r))
 	return err
 }
 
-// directories returns the directories in a manifest, and their parents. The parents end in "/.", so that a symbolic link to a
+// listDirectories returns the directories in a manifest, and their parents. The parents end in "/.", so that a symbolic link to a
 // directory counts as a directory.
-func directories(m backup.Manifest) []string {
+func listDirectories(m backup.Manifest) []string {
 	var all []string
 	listed := map[string]bool{".": true}
 	for _, e := range m.Entries {
@@ -62,7 +62,7 @@ func directories(m backup.Manifest) []string {
 }
 
 // unpackPlan lists where restore.sh unpacks each entry of an archive, and the steps that follow.
-type unpacking struct {
+type unpackPlan struct {
 	name  string
 	stay  []string          // directories that exist on the node
 	uses  []string          // existing directories in which entries are unpacked
@@ -71,13 +71,13 @@ type unpacking struct {
 	steps []string
 }
 
-// newUnpacking decides from the directories that exist on the node. A missing directory is unpacked in its nearest existing
+// newUnpackPlan decides from the directories that exist on the node. A missing directory is unpacked in its nearest existing
 // parent, and renamed with its content.
-func newUnpacking(m backup.Manifest, there map[string]found) *unpacking {
-	u := &unpacking{name: unpackName + rand.Text(), stay: []string{"."}, at: map[string]string{}}
+func newUnpackPlan(m backup.Manifest, there map[string]fileStat) *unpackPlan {
+	u := &unpackPlan{name: unpackName + rand.Text(), stay: []string{"."}, at: map[string]string{}}
 	stays := map[string]bool{".": true}
 	unlisted := map[string]bool{}
-	dirs := directories(m)
+	dirs := listDirectories(m)
 	slices.Sort(dirs) // a directory comes before what is in it
 	for _, dir := range dirs {
 		name, above := strings.CutSuffix(dir, "/.")
@@ -91,7 +91,7 @@ func newUnpacking(m backup.Manifest, there map[string]found) *unpacking {
 	done := map[string]bool{}
 	for _, e := range m.Entries {
 		if stays[e.Path] {
-			narrow, rest := adjust(e, there[e.Path])
+			narrow, rest := permissionSteps(e, there[e.Path])
 			u.steps, last = append(u.steps, narrow...), append(last, rest...)
 			continue
 		}
@@ -126,11 +126,11 @@ func newUnpacking(m backup.Manifest, there map[string]found) *unpacking {
 	return u
 }
 
-// adjust returns the steps that set the mode and owner of a directory. The steps in narrow only remove permissions, and run
+// permissionSteps returns the steps that set the mode and owner of a directory. The steps in narrow only remove permissions, and run
 // before files are moved into the directory, so that the directory never has more permissions than before or afterwards.
-func adjust(e backup.Entry, has found) (narrow, rest []string) {
+func permissionSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 	var mode, uid, gid int
-	_, _ = fmt.Sscanf(has.what, "%x:%d:%d", &mode, &uid, &gid)
+	_, _ = fmt.Sscanf(has.modeAndOwner, "%x:%d:%d", &mode, &uid, &gid)
 	mode &= 0o7777
 	chmod := func(to int) []string { // five digits: with fewer, GNU chmod keeps the set-group-ID bit
 		if to == mode {
@@ -146,13 +146,13 @@ func adjust(e backup.Entry, has found) (narrow, rest []string) {
 	return narrow, append(rest, chmod(int(e.Mode))...)
 }
 
-func (u *unpacking) args() []string {
+func (u *unpackPlan) scriptArgs() []string {
 	return slices.Concat([]string{u.name}, machine.Counted(u.stay), machine.Counted(u.uses))
 }
 
-// pack writes the archive for restore.sh: the entries of r with the names under which they are unpacked, and then, only if r
+// writeArchive writes the archive for restore.sh: the entries of r with the names under which they are unpacked, and then, only if r
 // ended without an error, the list of steps.
-func (u *unpacking) pack(w io.Writer, r io.Reader) error {
+func (u *unpackPlan) writeArchive(w io.Writer, r io.Reader) error {
 	in, out := tar.NewReader(r), tar.NewWriter(w)
 	for _, dir := range u.above {
 		if err := out.WriteHeader(&tar.Header{Typeflag: tar.TypeDir, Name: dir + "/", Mode: 0o755, ModTime: time.Now(), Format: tar.FormatGNU}); err != nil {
@@ -165,7 +165,7 @@ func (u *unpacking) pack(w io.Writer, r io.Reader) error {
 			break
 		}
 		if err == nil {
-			err = u.entry(out, h, in)
+			err = u.writeEntry(out, h, in)
 		}
 		if err != nil {
 			return err
@@ -185,8 +185,8 @@ func (u *unpacking) pack(w io.Writer, r io.Reader) error {
 	return out.Close()
 }
 
-// entry writes one entry in a form that every tar supports: busybox ignores the names in pax headers.
-func (u *unpacking) entry(out *tar.Writer, h *tar.Header, content io.Reader) error {
+// writeEntry writes one entry in a form that every tar supports: busybox ignores the names in pax headers.
+func (u *unpackPlan) writeEntry(out *tar.Writer, h *tar.Header, content io.Reader) error {
 	at, moved := u.at[path.Clean(h.Name)]
 	if !moved {
 		return nil

@@ -44,7 +44,7 @@ type NetworkBoot struct {
 //
 // Errors: Precondition, and Unavailable for a service that may come back by itself.
 func CanReturn(ctx context.Context, b NetworkBoot) error {
-	checks := []func(context.Context) error{b.checkEncryption, b.checkBalancer, b.CheckImage, b.checkSources, b.checkPods}
+	checks := []func(context.Context) error{b.checkEncryption, b.checkBalancer, b.CheckImage, b.checkSourceNodes, b.checkPods}
 	for _, check := range checks {
 		if err := check(ctx); err != nil {
 			return err
@@ -53,7 +53,7 @@ func CanReturn(ctx context.Context, b NetworkBoot) error {
 	return nil
 }
 
-func cannotReturn(kind lifecycle.Kind, format string, args ...any) error {
+func newReturnError(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Errorf(kind, "ncn.CanReturn", "", format, args...)
 }
 
@@ -81,7 +81,7 @@ func (b NetworkBoot) CheckImage(ctx context.Context) error {
 		files = append(files, root)
 	}
 	if slices.Contains(files, "") {
-		return cannotReturn(lifecycle.Precondition, "BSS lacks the kernel, initrd or metal.server: %s", setAnotherImage)
+		return newReturnError(lifecycle.Precondition, "BSS lacks the kernel, initrd or metal.server: %s", setAnotherImage)
 	}
 	var urls, images []string
 	for _, file := range files {
@@ -89,7 +89,7 @@ func (b NetworkBoot) CheckImage(ctx context.Context) error {
 		urls, images = append(urls, url), append(images, path.Dir(strings.TrimPrefix(url, s3)))
 	}
 	for _, image := range slices.Compact(images) {
-		if err := b.checkRecord(ctx, image); err != nil {
+		if err := b.checkImageRecord(ctx, image); err != nil {
 			return err
 		}
 	}
@@ -98,7 +98,7 @@ func (b NetworkBoot) CheckImage(ctx context.Context) error {
 		private := status == "403" && strings.HasPrefix(files[i], "s3://") // BSS signs the address for the node
 		if status != "200" && !private {
 			file, _, _ := strings.Cut(files[i], "?")
-			return cannotReturn(lifecycle.Precondition, "the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
+			return newReturnError(lifecycle.Precondition, "the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
 				file, status, setAnotherImage)
 		}
 	}
@@ -132,7 +132,7 @@ func (b NetworkBoot) requestFiles(ctx context.Context, urls []string) ([]string,
 	if asked == 0 && b.Down { // no other node answers, so this one must boot first
 		return nil, ctx.Err()
 	}
-	return nil, cmp.Or(ctx.Err(), cannotReturn(lifecycle.Unavailable,
+	return nil, cmp.Or(ctx.Err(), newReturnError(lifecycle.Unavailable,
 		"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes", why.Error()))
 }
 
@@ -140,9 +140,9 @@ func (b NetworkBoot) otherNodes() []lifecycle.Node {
 	return slices.DeleteFunc(slices.Clone(b.Nodes), func(n lifecycle.Node) bool { return n.Name == b.Node.Name })
 }
 
-// checkRecord looks an image up in IMS, and checks its role. CSM's images have the role in their
+// checkImageRecord looks an image up in IMS, and checks its role. CSM's images have the role in their
 // path or name. Any other image has the role of the nodes that are set to boot it.
-func (b NetworkBoot) checkRecord(ctx context.Context, image string) (err error) {
+func (b NetworkBoot) checkImageRecord(ctx context.Context, image string) (err error) {
 	name := image
 	if dir, id := path.Split(image); dir == "boot-images/" {
 		name, err = b.ImageName(ctx, id)
@@ -152,16 +152,16 @@ func (b NetworkBoot) checkRecord(ctx context.Context, image string) (err error) 
 	forKube := strings.Contains(name, "/k8s/") || strings.Contains(name, "kubernetes")
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
-		return cannotReturn(lifecycle.Precondition, "IMS has no image %s: upload it, or %s", image, setAnotherImage)
+		return newReturnError(lifecycle.Precondition, "IMS has no image %s: upload it, or %s", image, setAnotherImage)
 	case err != nil || !b.Installs:
 		return err
 	case strings.HasPrefix(image, "boot-images/") && name == image && !b.isRunning(ctx, image):
-		return cannotReturn(lifecycle.Precondition,
+		return newReturnError(lifecycle.Precondition,
 			"no node runs the private image %s, so nothing shows that it exists: register it in IMS (ncn-ims-image-upload.sh), and give its ID", image)
 	case foreignImage.MatchString(name):
-		return cannotReturn(lifecycle.Precondition, "the image %s is not for a management node: %s", name, setAnotherImage)
+		return newReturnError(lifecycle.Precondition, "the image %s is not for a management node: %s", name, setAnotherImage)
 	case forStorage != forKube && forStorage != storage:
-		return cannotReturn(lifecycle.Precondition, "the image %s is not for a %s node: %s", name, b.Node.Role, setAnotherImage)
+		return newReturnError(lifecycle.Precondition, "the image %s is not for a %s node: %s", name, b.Node.Role, setAnotherImage)
 	case forStorage != forKube:
 		return nil
 	}
@@ -174,7 +174,7 @@ func (b NetworkBoot) checkRecord(ctx context.Context, image string) (err error) 
 			return err
 		}
 		if strings.Contains(e.Params, "/"+image+"/") {
-			return cannotReturn(lifecycle.Precondition, "the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
+			return newReturnError(lifecycle.Precondition, "the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
 				n.Role, n.Name, image, b.Node.Role, setAnotherImage)
 		}
 	}
@@ -199,7 +199,7 @@ func (b NetworkBoot) checkEncryption(ctx context.Context) error {
 	}
 	encrypted, err := b.Offers(ctx, b.Node, "encryption-keys")
 	if encrypted {
-		return cannotReturn(lifecycle.Precondition, "an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first")
+		return newReturnError(lifecycle.Precondition, "an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first")
 	}
 	return err
 }
@@ -217,13 +217,13 @@ func (b NetworkBoot) checkBalancer(ctx context.Context) error {
 			return nil
 		}
 	}
-	return cmp.Or(ctx.Err(), cannotReturn(lifecycle.Precondition,
+	return cmp.Or(ctx.Err(), newReturnError(lifecycle.Precondition,
 		"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one (operation post-rebuild)"))
 }
 
-// checkSources checks the nodes from which a new master or worker copies files (node-images,
+// checkSourceNodes checks the nodes from which a new master or worker copies files (node-images,
 // kubernetes-cloudinit.sh and metal/lib.sh). The first master is replaced before its own rebuild.
-func (b NetworkBoot) checkSources(ctx context.Context) error {
+func (b NetworkBoot) checkSourceNodes(ctx context.Context) error {
 	if !b.Installs || b.Node.Role == lifecycle.Storage {
 		return nil
 	}
@@ -247,7 +247,7 @@ func (b NetworkBoot) checkSources(ctx context.Context) error {
 			why = "does not answer (" + err.Error() + ")"
 		}
 		if !ok {
-			return cmp.Or(ctx.Err(), cannotReturn(lifecycle.Precondition,
+			return cmp.Or(ctx.Err(), newReturnError(lifecycle.Precondition,
 				"a first boot copies files from %s, which %s: bring that node back first", n.Name, why))
 		}
 	}
@@ -281,7 +281,7 @@ func (b NetworkBoot) checkPods(ctx context.Context) error {
 		}
 		for service := range strings.SplitSeq(s.values, ",") {
 			if ok, exists := serves[service]; exists && !ok {
-				return cannotReturn(lifecycle.Unavailable,
+				return newReturnError(lifecycle.Unavailable,
 					"a network boot needs %s, which has no ready pod: see kubectl get pods -n %s", service, s.namespace)
 			}
 		}
@@ -302,7 +302,7 @@ func CheckBMC(ctx context.Context, ctl power.Controller, bmc power.BMC, running 
 	case err != nil:
 		return fmt.Errorf(unusableBMC, err)
 	case running && state != power.On:
-		return cannotReturn(lifecycle.Precondition,
+		return newReturnError(lifecycle.Precondition,
 			"the BMC at %s reports that the machine is off: correct the BMC address in the inventory, or check whether the node has just lost power", bmc.Host)
 	}
 	return nil

@@ -71,9 +71,11 @@ func (b *Blocker) Unwrap() []error {
 	return []error{lifecycle.Precondition}
 }
 
-func blockf(format string, args ...any) error { return &Blocker{Reason: fmt.Sprintf(format, args...)} }
+func newBlocker(format string, args ...any) error {
+	return &Blocker{Reason: fmt.Sprintf(format, args...)}
+}
 
-func delayf(format string, args ...any) error {
+func newTemporaryBlocker(format string, args ...any) error {
 	return &Blocker{Reason: fmt.Sprintf(format, args...), Temporary: true}
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 // probeNode inspects a node, and returns the reason why it does not count as up, or "".
-func (c Cluster) probe(ctx context.Context, node lifecycle.Node) (m Machine, why string) {
+func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine, why string) {
 	m, err := c.Inspect(ctx, node)
 	switch {
 	case errors.Is(err, lifecycle.Unavailable):
@@ -41,7 +41,7 @@ func (c Cluster) findOutage(ctx context.Context, node lifecycle.Node, n kube.Nod
 	case c.Inspect == nil:
 		return ""
 	}
-	m, why := c.probe(ctx, node)
+	m, why := c.probeNode(ctx, node)
 	if why == "" && m.BootID != n.BootID {
 		return staleKubelet
 	}
@@ -57,7 +57,7 @@ func (c Cluster) CheckInService(ctx context.Context, master lifecycle.Node) erro
 		return err
 	}
 	if why := c.findOutage(ctx, master, n); why != "" {
-		return blockf("the master %s is not in service (%s)", master.Name, why)
+		return newBlocker("the master %s is not in service (%s)", master.Name, why)
 	}
 	return c.checkMember(ctx, master, n)
 }
@@ -66,7 +66,7 @@ func (c Cluster) CheckInService(ctx context.Context, master lifecycle.Node) erro
 func (c Cluster) checkMember(ctx context.Context, master lifecycle.Node, n kube.Node) error {
 	members, err := c.listMembers(ctx, []lifecycle.Node{master}, map[string]kube.Node{n.Name: n})
 	if m := findMember(members, master.Name); err == nil && !m.Healthy {
-		return delayf("%s is not healthy in etcd: %s", master.Name, m.Why)
+		return newTemporaryBlocker("%s is not healthy in etcd: %s", master.Name, m.Why)
 	}
 	return err
 }
@@ -130,7 +130,7 @@ func (c Cluster) checkSameNode(ctx context.Context, node lifecycle.Node) error {
 		return ctx.Err()
 	}
 	if m.EtcdRuns && node.Role == lifecycle.Worker {
-		return blockf("etcd runs on the node; give it the role master in the inventory")
+		return newBlocker("etcd runs on the node; give it the role master in the inventory")
 	}
 	own, err := c.Kube.Node(ctx, node.Name)
 	isMissing := errors.Is(err, lifecycle.NotFound)
@@ -142,10 +142,10 @@ func (c Cluster) checkSameNode(ctx context.Context, node lifecycle.Node) error {
 		return err
 	}
 	if i := slices.IndexFunc(all, func(n kube.Node) bool { return n.BootID == m.BootID }); i >= 0 && all[i].Name != node.Name {
-		return blockf("the machine that answers is the Node %s; correct the name or the address in the inventory", all[i].Name)
+		return newBlocker("the machine that answers is the Node %s; correct the name or the address in the inventory", all[i].Name)
 	}
 	if ready, _ := own.Ready(); ready {
-		return delayf("%s; if that lasts, the address or the kubeconfig is wrong", staleKubelet)
+		return newTemporaryBlocker("%s; if that lasts, the address or the kubeconfig is wrong", staleKubelet)
 	}
 	return c.checkSameCluster(ctx, all)
 }
@@ -173,7 +173,7 @@ func (c Cluster) checkSameCluster(ctx context.Context, all []kube.Node) error {
 	if len(ready) == 0 {
 		return nil
 	}
-	return delayf("Kubernetes knows neither this machine nor another one of the inventory; check the kubeconfig")
+	return newTemporaryBlocker("no Node in Kubernetes matches this machine or any other machine of the inventory; check the kubeconfig")
 }
 
 // maxWitnesses is the number of other nodes that checkSameCluster tries.

@@ -13,9 +13,9 @@ import (
 // on this boot, etcd or Ceph is healthy with it, and the site's health command passes. Cordons are
 // ignored. After an action on the node, call WaitBack instead.
 func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
-	m, why := c.probe(ctx, node)
+	m, why := c.probeNode(ctx, node)
 	if why != "" {
-		return delayf("%s", why)
+		return newTemporaryBlocker("%s", why)
 	}
 	return c.checkServing(ctx, node, m)
 }
@@ -24,7 +24,7 @@ func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 func (c Cluster) WaitUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
 	return c.Wait(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
-		if _, err := boot.observe(ctx, c, node); err != nil {
+		if _, err := boot.observeBoot(ctx, c, node); err != nil {
 			return err
 		}
 		return boot.checkSteady(c.Steady)
@@ -36,7 +36,7 @@ func (c Cluster) WaitUp(ctx context.Context, node lifecycle.Node, timeout time.D
 func (c Cluster) WaitBack(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
 	return c.Wait(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
-		m, err := boot.observe(ctx, c, node)
+		m, err := boot.observeBoot(ctx, c, node)
 		if err == nil && node.Role != lifecycle.Storage {
 			err = boot.checkHeartbeat(ctx, c.Kube, node.Name)
 		}
@@ -57,12 +57,12 @@ type bootWatch struct {
 	heartbeat time.Time
 }
 
-// observe probes the node, and starts over when the node is down or on another boot.
-func (b *bootWatch) observe(ctx context.Context, c Cluster, node lifecycle.Node) (Machine, error) {
-	m, why := c.probe(ctx, node)
+// observeBoot probes the node, and starts over when the node is down or on another boot.
+func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.Node) (Machine, error) {
+	m, why := c.probeNode(ctx, node)
 	if why != "" {
 		*b = bootWatch{}
-		return m, delayf("%s", why)
+		return m, newTemporaryBlocker("%s", why)
 	}
 	if m.BootID != b.id {
 		*b = bootWatch{id: m.BootID, since: time.Now()}
@@ -72,7 +72,7 @@ func (b *bootWatch) observe(ctx context.Context, c Cluster, node lifecycle.Node)
 
 func (b *bootWatch) checkSteady(steady time.Duration) error {
 	if time.Since(b.since) < steady {
-		return delayf("the node answers, and must stay up for %v", steady.Round(time.Millisecond))
+		return newTemporaryBlocker("the node answers, and must stay up for %v", steady.Round(time.Millisecond))
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (b *bootWatch) checkHeartbeat(ctx context.Context, api kube.API, node strin
 		b.heartbeat = last
 	}
 	if last.IsZero() || last.Equal(b.heartbeat) {
-		return delayf("the kubelet has sent no new heartbeat")
+		return newTemporaryBlocker("the kubelet has sent no new heartbeat")
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (c Cluster) checkServing(ctx context.Context, node lifecycle.Node, m Machin
 		return err
 	}
 	if err := c.CheckHealth(ctx, node); err != nil {
-		return delayf("the health command fails: %v", err)
+		return newTemporaryBlocker("the health command fails: %v", err)
 	}
 	return nil
 }
@@ -111,13 +111,13 @@ func (c Cluster) checkKubernetes(ctx context.Context, node lifecycle.Node, m Mac
 	n, err := c.Kube.Node(ctx, node.Name)
 	switch ready, why := n.Ready(); {
 	case errors.Is(err, lifecycle.NotFound):
-		return delayf("not in Kubernetes")
+		return newTemporaryBlocker("not in Kubernetes")
 	case err != nil:
 		return err
 	case n.BootID != m.BootID:
-		return delayf(staleKubelet)
+		return newTemporaryBlocker(staleKubelet)
 	case !ready:
-		return delayf("%s", why)
+		return newTemporaryBlocker("%s", why)
 	case node.Role == lifecycle.Master:
 		return c.checkMember(ctx, node, n)
 	}
@@ -129,9 +129,9 @@ func (c Cluster) checkCeph(ctx context.Context, node lifecycle.Node) error {
 	case err != nil:
 		return err
 	case !status.Up:
-		return delayf("its monitor or an OSD is down (%s)", status.Summary)
+		return newTemporaryBlocker("its monitor or an OSD is down (%s)", status.Summary)
 	case !status.Healthy:
-		return delayf("Ceph is not healthy (%s)", status.Summary)
+		return newTemporaryBlocker("Ceph is not healthy (%s)", status.Summary)
 	}
 	return nil
 }

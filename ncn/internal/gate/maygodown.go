@@ -85,7 +85,7 @@ func (c Cluster) isLastSpareInService(ctx context.Context, node lifecycle.Node) 
 // canSpareWorker requires another worker in service. The pods of the only worker have to wait.
 func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node, nodes map[string]kube.Node) error {
 	if nodes[node.Name].IsControlPlane() {
-		return blockf("Kubernetes has the node in its control plane; give it the role master in the inventory")
+		return newBlocker("Kubernetes has the node in its control plane; give it the role master in the inventory")
 	}
 	if ready, _ := nodes[node.Name].Ready(); !ready || len(peers) == 0 {
 		return nil
@@ -102,7 +102,7 @@ func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers 
 	if c.isWiped(ctx, node) {
 		return nil
 	}
-	return delayf("no other worker can take its pods (%s); bring one back", joinFirst(outages))
+	return newTemporaryBlocker("no other worker can take its pods (%s); bring one back", joinFirstFive(outages))
 }
 
 // canSpareMaster requires every other master in service, and a quorum without the node.
@@ -110,7 +110,7 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		isListed := name == node.Name || slices.ContainsFunc(peers, func(n lifecycle.Node) bool { return n.Name == name })
 		if c.Etcd == nil && nodes[name].IsControlPlane() && !isListed { // its Node alone may be stale
-			return blockf("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
+			return newBlocker("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
 		}
 	}
 	members, err := c.listMembers(ctx, append(slices.Clip(peers), node), nodes)
@@ -129,13 +129,13 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 		if ready, _ := nodes[node.Name].Ready(); ready {
 			why = c.findOutage(ctx, peer, nodes[peer.Name])
 		} else { // two masters without kubelets must not block each other's repair
-			_, why = c.probe(ctx, peer)
+			_, why = c.probeNode(ctx, peer)
 		}
 		if why != "" {
-			return blockf("the master %s is not in service (%s), and etcd needs the others; bring it back first", peer.Name, why)
+			return newBlocker("the master %s is not in service (%s), and etcd needs the others; bring it back first", peer.Name, why)
 		}
 		if m := findMember(members, peer.Name); m.Name == "" && c.Etcd != nil {
-			return blockf("the master %s is no member of etcd, or its member has not started; bring it back first", peer.Name)
+			return newBlocker("the master %s is not a member of etcd, or its member has not started; bring it back first", peer.Name)
 		}
 	}
 	if len(members) == 1 && own.Name != "" && !c.KeepsControlPlane {
@@ -145,7 +145,7 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 		own = members[at] // all peers have started, so this member was added for the node
 	}
 	if err := etcd.MayLeave(members, own); err != nil {
-		return blockf("%v", err)
+		return newBlocker("%v", err)
 	}
 	return nil
 }
@@ -163,11 +163,11 @@ func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers
 		return err
 	}
 	if !status.OKToStop {
-		return delayf("Ceph cannot do without its monitor and OSDs now (%s); see ceph health detail", status.Summary)
+		return newTemporaryBlocker("Ceph cannot do without its monitor and OSDs now (%s); see ceph health detail", status.Summary)
 	}
 	for _, peer := range peers {
-		if _, why := c.probe(ctx, peer); why != "" && status.Up {
-			return delayf("the storage node %s is not in service (%s); bring it back first", peer.Name, why)
+		if _, why := c.probeNode(ctx, peer); why != "" && status.Up {
+			return newTemporaryBlocker("the storage node %s is not in service (%s); bring it back first", peer.Name, why)
 		}
 	}
 	return nil
@@ -183,7 +183,7 @@ func (c Cluster) MayBegin(ctx context.Context, node lifecycle.Node) error {
 	if err != nil || status.Healthy {
 		return err
 	}
-	unhealthy := delayf("Ceph is not healthy (%s); see ceph health detail", status.Summary)
+	unhealthy := newTemporaryBlocker("Ceph is not healthy (%s); see ceph health detail", status.Summary)
 	if !status.Blamed {
 		return unhealthy
 	}
@@ -212,7 +212,7 @@ func (c Cluster) checkEmpty(ctx context.Context, node lifecycle.Node) error {
 	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
 		left, err := c.Kube.Pods(ctx, kube.PodQuery{Node: node.Name})
 		if slices.ContainsFunc(left.Pods, func(p kube.Pod) bool { return p.Deleting.IsZero() && !p.Mirror() && !p.Finished() }) {
-			return delayf("its Node was deleted, and still has pods")
+			return newTemporaryBlocker("its Node was deleted, and still has pods")
 		}
 		return err
 	}
@@ -224,23 +224,23 @@ func (c Cluster) checkEmpty(ctx context.Context, node lifecycle.Node) error {
 		pods = append(pods, f.Pod.String())
 	}
 	if len(pods) > 0 {
-		return blockf("pods run on the node (%s); drain it first", joinFirst(pods))
+		return newBlocker("pods run on the node (%s); drain it first", joinFirstFive(pods))
 	}
 	n, err := c.Kube.Node(ctx, node.Name)
 	if ready, _ := n.Ready(); err != nil || !ready { // it gets no pods, serves none, and unmounts nothing
 		return err
 	}
 	if !n.Unschedulable && node.Role == lifecycle.Worker && !c.isWiped(ctx, node) {
-		return blockf("the node is not cordoned, and may get a pod at any moment; drain it first")
+		return newBlocker("the node is not cordoned, and may get a pod at any moment; drain it first")
 	}
 	if blocked := p.Blocked(); len(blocked) > 0 {
-		return delayf("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod, blocked[0].Why)
+		return newTemporaryBlocker("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod, blocked[0].Why)
 	}
 	volumes, err := kube.AttachedVolumes(ctx, c.Kube, node.Name, c.Drain...)
 	if err != nil || len(volumes) == 0 {
 		return err
 	}
-	return delayf("volumes are still attached (%s); see kubectl get volumeattachments", joinFirst(volumes))
+	return newTemporaryBlocker("volumes are still attached (%s); see kubectl get volumeattachments", joinFirstFive(volumes))
 }
 
 func (c Cluster) isWiped(ctx context.Context, node lifecycle.Node) bool {
@@ -251,8 +251,8 @@ func (c Cluster) isWiped(ctx context.Context, node lifecycle.Node) bool {
 	return err == nil && m.Wiped
 }
 
-// joinFirst joins the first five names.
-func joinFirst(names []string) string {
+// joinFirstFive joins the first five names.
+func joinFirstFive(names []string) string {
 	if len(names) > 5 {
 		names = append(names[:5:5], "…")
 	}
@@ -273,11 +273,11 @@ func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error 
 		return err
 	}
 	if i := slices.IndexFunc(p.Blocked(), func(f kube.PodForecast) bool { return len(f.Budgets) > 1 }); i >= 0 {
-		return blockf("the pod %s can never be evicted: %s", p.Blocked()[i].Pod, p.Blocked()[i].Why)
+		return newBlocker("the pod %s can never be evicted: %s", p.Blocked()[i].Pod, p.Blocked()[i].Why)
 	}
 	for _, f := range p.Blocked() {
 		if slices.ContainsFunc(f.Budgets, func(b kube.BudgetView) bool { return b.Allowed == 0 }) {
-			return delayf("the pod %s cannot be evicted now: %s", f.Pod, f.Why)
+			return newTemporaryBlocker("the pod %s cannot be evicted now: %s", f.Pod, f.Why)
 		}
 	}
 	return nil

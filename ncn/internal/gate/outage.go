@@ -106,8 +106,8 @@ func (o Outage) Capacity() string {
 	return "another worker to take the pods of " + o.Node.Name
 }
 
-// await waits for a gate. The run can be stopped or canceled meanwhile.
-func (o Outage) await(ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error) error {
+// waitForGate waits for a gate. The run can be stopped or canceled meanwhile.
+func (o Outage) waitForGate(ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error) error {
 	o.Cluster.Interruptible = true
 	return o.Cluster.Wait(ctx, what, timeout, func(ctx context.Context) error { return check(ctx, o.Node) })
 }
@@ -129,7 +129,7 @@ func (o Outage) CanSpareStep() lifecycle.Step {
 			return nil
 		},
 		Do: func(ctx context.Context) error {
-			return o.await(ctx, "the cluster to be able to do without "+o.Node.Name, timeout, o.Cluster.MayBegin)
+			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout, o.Cluster.MayBegin)
 		},
 	}
 }
@@ -142,7 +142,7 @@ func (o Outage) MayGoDownStep(before ...step.Check) lifecycle.Step {
 		Help:    "Evict the pods that the reason names, or find out why their volumes are still attached.",
 		Before:  step.All(before...),
 		Do: func(ctx context.Context) error {
-			return o.await(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.checkMayGoDown)
+			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.checkMayGoDown)
 		},
 	}
 }

@@ -35,11 +35,11 @@ func (t Test) Failed() bool { return !t.Passed && !t.Skipped }
 
 // Limits for the answer of goss. The largest suite of CSM has some 300 tests.
 const (
-	maxGoss     = 8 << 20 // bytes
-	maxTests    = 10_000
-	maxTitle    = 200 // bytes
-	maxResource = 300
-	maxMessage  = 500
+	maxOutputSize = 8 << 20 // bytes
+	maxTests      = 10_000
+	maxTitle      = 200 // bytes
+	maxResource   = 300
+	maxMessage    = 500
 )
 
 // gossAnswer is the output of `goss validate --format json` and `goss serve --format json` (goss v0.3 and v0.4), as far as it is
@@ -76,10 +76,10 @@ func Parse(text []byte, secrets ...lifecycle.Secret) (Answer, error) {
 		return Answer{}, lifecycle.Internal.Errorf("this is not the answer of goss: "+format, args...)
 	}
 	switch {
-	case len(text) > maxGoss:
-		return fail("it has more than %d bytes", maxGoss)
+	case len(text) > maxOutputSize:
+		return fail("it has more than %d bytes", maxOutputSize)
 	case json.Unmarshal(bytes.TrimSpace(text), &a) != nil: // its error would quote what was there
-		return fail("no JSON, or other than goss writes")
+		return fail("no JSON, or JSON with another structure")
 	case a.Summary == nil || a.Summary.Count == nil || a.Summary.Failed == nil:
 		return fail("it has no summary")
 	case len(a.Results) > maxTests:
@@ -93,9 +93,9 @@ func Parse(text []byte, secrets ...lifecycle.Secret) (Answer, error) {
 		if r.Successful == nil {
 			return fail("a test does not say whether it was successful")
 		}
-		t := r.test(func(s string) string { return hide(s, secrets...) })
+		t := r.toTest(func(s string) string { return redactSecrets(s, secrets...) })
 		if !t.Skipped {
-			answer.began(r.Start)
+			answer.recordStartTime(r.Start)
 		}
 		if t.Failed() {
 			failed++
@@ -105,22 +105,22 @@ func Parse(text []byte, secrets ...lifecycle.Secret) (Answer, error) {
 	if failed < *a.Summary.Failed {
 		return fail("its summary counts %d failed tests, and it has %d", *a.Summary.Failed, failed)
 	}
-	if err := answer.check(); err != nil {
+	if err := answer.checkHasTests(); err != nil {
 		return Answer{}, err
 	}
 	return answer, nil
 }
 
-// check refuses an answer without a test that was run, because an empty suite does not prove that the node is healthy.
-func (a Answer) check() error {
+// checkHasTests refuses an answer without a test that was run, because an empty suite does not prove that the node is healthy.
+func (a Answer) checkHasTests() error {
 	if slices.ContainsFunc(a.Tests, func(t Test) bool { return !t.Skipped }) {
 		return nil
 	}
 	return lifecycle.Internal.Errorf("none of the suite's %d tests was run: look at the suite's file and its variables", len(a.Tests))
 }
 
-// began records the earliest start, and ignores malformed times.
-func (a *Answer) began(start string) {
+// recordStartTime records the earliest start, and ignores malformed times.
+func (a *Answer) recordStartTime(start string) {
 	at, err := time.Parse(time.RFC3339Nano, start)
 	if err != nil || at.Year() <= 1970 {
 		return
@@ -130,7 +130,7 @@ func (a *Answer) began(start string) {
 	}
 }
 
-func (r gossResult) test(clean func(string) string) Test {
+func (r gossResult) toTest(clean func(string) string) Test {
 	var parts []string
 	for _, part := range []string{r.Type, r.ID, r.Property} {
 		if part = printable.Line(clean(part), maxResource); part != "" {
@@ -148,12 +148,12 @@ func (r gossResult) test(clean func(string) string) Test {
 		t.Skipped = false
 	}
 	if t.Failed() {
-		t.Message = r.message(clean)
+		t.Message = r.failureMessage(clean)
 	}
 	return t
 }
 
-func (r gossResult) message(clean func(string) string) string {
+func (r gossResult) failureMessage(clean func(string) string) string {
 	var err string
 	if json.Unmarshal(r.Err, &err) != nil {
 		err = ""
@@ -163,5 +163,5 @@ func (r gossResult) message(clean func(string) string) string {
 			return s
 		}
 	}
-	return "it does not say why"
+	return "goss gives no reason"
 }

@@ -30,7 +30,7 @@ func (r *Report) Failed() []Test {
 
 // Passed reports whether every suite has given a current answer, and no test has failed.
 func (r *Report) Passed() bool {
-	return len(r.Suites) > 0 && !slices.ContainsFunc(r.Suites, func(s Suite) bool { return !s.passed() })
+	return len(r.Suites) > 0 && !slices.ContainsFunc(r.Suites, func(s Suite) bool { return !s.hasPassed() })
 }
 
 // Suite is the result of one suite.
@@ -43,13 +43,13 @@ type Suite struct {
 	Problem string `json:"problem,omitempty"`
 }
 
-// passed also checks Problem, because JSON does not contain Err.
-func (s Suite) passed() bool {
+// hasPassed also checks Problem, because JSON does not contain Err.
+func (s Suite) hasPassed() bool {
 	return s.Err == nil && s.Problem == "" && !slices.ContainsFunc(s.Tests, Test.Failed)
 }
 
-// stale reports whether the last answer was from a cache.
-func (s Suite) stale() bool { return errors.As(s.Err, new(*StaleError)) }
+// isStale reports whether the last answer was from a cache.
+func (s Suite) isStale() bool { return errors.As(s.Err, new(*StaleError)) }
 
 // ValidationError is the cause of a failed validation. It unwraps to the Err of each suite.
 type ValidationError struct {

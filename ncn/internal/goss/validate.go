@@ -41,7 +41,7 @@ type Validator struct {
 	Waiver func(title string) string
 }
 
-func (c Validator) suites() []string {
+func (c Validator) suiteNames() []string {
 	if len(c.Suites) > 0 {
 		return c.Suites
 	}
@@ -57,10 +57,10 @@ func (c Validator) suites() []string {
 
 // CheckTransports refuses suites that cannot be run.
 func (c Validator) CheckTransports(context.Context) error {
-	if len(c.suites()) == 0 {
+	if len(c.suiteNames()) == 0 {
 		return lifecycle.Invalid.Errorf("Site.Checks and Site.Exec are nil; set one of them")
 	}
-	for _, name := range c.suites() {
+	for _, name := range c.suiteNames() {
 		switch overSSH := strings.HasPrefix(name, upgradeSuites); {
 		case overSSH && c.Machine.Exec == nil:
 			return lifecycle.Invalid.Errorf("Site.Exec is nil; set it")
@@ -75,7 +75,7 @@ func (c Validator) CheckTransports(context.Context) error {
 func (c Validator) Step() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "validate", Effect: lifecycle.Read, Timeout: c.Window + suiteTimeout,
-		Summary: "run the tests of " + c.Machine.Node.Name + " until they pass: " + strings.Join(c.suites(), ", "),
+		Summary: "run the tests of " + c.Machine.Node.Name + " until they pass: " + strings.Join(c.suiteNames(), ", "),
 		Help:    "Repair what the failed tests name, then run the operation validate.",
 		Do:      c.validate,
 	}
@@ -86,7 +86,7 @@ func (c Validator) validate(ctx context.Context) error {
 		return err
 	}
 	v := &validation{config: c, before: map[string]Answer{}, report: Report{Host: c.Machine.Node.Name}}
-	for _, name := range c.suites() {
+	for _, name := range c.suiteNames() {
 		unanswered := lifecycle.Unavailable.Errorf("no answer yet")
 		v.report.Suites = append(v.report.Suites, Suite{Name: name, Tests: []Test{}, Err: unanswered})
 	}
@@ -114,9 +114,9 @@ func (v *validation) run(ctx context.Context) error {
 	window := v.config.Window
 	var err error
 	if window == 0 {
-		err = lifecycle.Wait(ctx, v.report.Host+" to run its tests anew", time.Second, gossCache, func(ctx context.Context) (bool, string, error) {
+		err = lifecycle.Wait(ctx, v.report.Host+" to run its tests again", time.Second, gossCache, func(ctx context.Context) (bool, string, error) {
 			_, why, err := v.runFailedSuites(ctx)
-			return !slices.ContainsFunc(v.report.Suites, Suite.stale), why, err
+			return !slices.ContainsFunc(v.report.Suites, Suite.isStale), why, err
 		})
 	} else {
 		err = lifecycle.Wait(ctx, v.report.Host+" to pass its tests", cmp.Or(v.config.Machine.Poll, validatePoll), window, v.runFailedSuites)
@@ -134,30 +134,30 @@ func (v *validation) run(ctx context.Context) error {
 func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, err error) {
 	for i := range v.report.Suites {
 		s := &v.report.Suites[i]
-		if s.Asked > 0 && (s.passed() || v.config.Window == 0 && !s.stale()) {
+		if s.Asked > 0 && (s.hasPassed() || v.config.Window == 0 && !s.isStale()) {
 			continue
 		}
 		if err := lifecycle.SafePoint(ctx); err != nil {
 			return false, "", err
 		}
-		if err := v.ask(ctx, s); err != nil {
+		if err := v.updateSuite(ctx, s); err != nil {
 			return false, "", err
 		}
 	}
-	why = v.why()
+	why = v.describeFailures()
 	return why == "", why, nil
 }
 
-// ask runs one suite. A returned error is final; temporary ones are stored in s.
-func (v *validation) ask(ctx context.Context, s *Suite) error {
+// updateSuite runs one suite. A returned error is final; temporary ones are stored in s.
+func (v *validation) updateSuite(ctx context.Context, s *Suite) error {
 	within, cancel := context.WithTimeout(ctx, suiteTimeout)
 	defer cancel()
 	if s.Asked == 0 { // a node that does not answer takes minutes
 		lifecycle.Notify(ctx, "the suite "+s.Name, "")
 	}
-	answer, err := v.answer(within, s.Name)
+	answer, err := v.fetchAnswer(within, s.Name)
 	if err == nil {
-		err = answer.check()
+		err = answer.checkHasTests()
 	}
 	if err != nil && ctx.Err() != nil {
 		return err // keep the earlier result
@@ -170,7 +170,7 @@ func (v *validation) ask(ctx context.Context, s *Suite) error {
 		}
 		return err
 	}
-	s.Err, s.Tests = v.stale(s.Name, answer), v.waive(ctx, answer.Tests)
+	s.Err, s.Tests = v.checkNotStale(s.Name, answer), v.applyWaivers(ctx, answer.Tests)
 	if strings.HasPrefix(s.Name, upgradeSuites) {
 		v.skipNodesReady(ctx, s.Tests)
 	}
@@ -209,8 +209,8 @@ func (v *validation) skipNodesReady(ctx context.Context, tests []Test) {
 	}
 }
 
-// waive reports failed tests that have a waiver as skipped.
-func (v *validation) waive(ctx context.Context, tests []Test) []Test {
+// applyWaivers reports failed tests that have a waiver as skipped.
+func (v *validation) applyWaivers(ctx context.Context, tests []Test) []Test {
 	tests = slices.Clone(tests)
 	for i, t := range tests {
 		if reason := v.config.Waiver(t.Title); reason != "" && t.Failed() {
@@ -233,7 +233,7 @@ func isTemporary(err error) bool {
 }
 
 // checkNotStale refuses an answer that is older than the first request, or that repeats the test run of the previous answer. A cached answer that is newer than the first request is accepted.
-func (v *validation) stale(suite string, a Answer) error {
+func (v *validation) checkNotStale(suite string, a Answer) error {
 	before, asked := v.before[suite]
 	if !asked || a.Asked.Before(before.Asked) { // the node's clock was set back
 		before.Asked = a.Asked
@@ -249,8 +249,8 @@ func (v *validation) stale(suite string, a Answer) error {
 	return &StaleError{Suite: suite, Started: a.Started, Since: since}
 }
 
-// why describes the failing suites in one line, or returns "".
-func (v *validation) why() string {
+// describeFailures describes the failing suites in one line, or returns "".
+func (v *validation) describeFailures() string {
 	for _, s := range v.report.Suites {
 		if s.Err != nil {
 			return s.Name + ": " + s.Err.Error()
@@ -266,15 +266,15 @@ func (v *validation) why() string {
 	return fmt.Sprintf("%s: %s; and %d more", failed[0].Title, failed[0].Message, len(failed)-1)
 }
 
-func (v *validation) answer(ctx context.Context, suite string) (Answer, error) {
+func (v *validation) fetchAnswer(ctx context.Context, suite string) (Answer, error) {
 	if strings.HasPrefix(suite, upgradeSuites) {
-		return v.runSuite(ctx, suite)
+		return v.runSuiteOverSSH(ctx, suite)
 	}
 	return v.config.Checks.Check(ctx, v.config.Machine.Node, suite)
 }
 
-// runSuite runs a suite over SSH, where nothing is cached.
-func (v *validation) runSuite(ctx context.Context, suite string) (Answer, error) {
+// runSuiteOverSSH runs a suite over SSH, where nothing is cached.
+func (v *validation) runSuiteOverSSH(ctx context.Context, suite string) (Answer, error) {
 	password, err := v.switchPassword(ctx)
 	if err != nil {
 		return Answer{}, err
@@ -285,7 +285,7 @@ func (v *validation) runSuite(ctx context.Context, suite string) (Answer, error)
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
 		clean := *exit
-		clean.Stderr = hide(clean.Stderr, password)
+		clean.Stderr = redactSecrets(clean.Stderr, password)
 		return Answer{}, fmt.Errorf("the suite cannot be run: %w", &clean)
 	}
 	if err != nil {
@@ -293,7 +293,7 @@ func (v *validation) runSuite(ctx context.Context, suite string) (Answer, error)
 	}
 	a, err := Parse(out.Stdout, password)
 	if err != nil {
-		return Answer{}, fmt.Errorf("%w; it wrote %q", err, printable.Line(hide(string(out.Stderr), password), maxMessage))
+		return Answer{}, fmt.Errorf("%w; it wrote %q", err, printable.Line(redactSecrets(string(out.Stderr), password), maxMessage))
 	}
 	return a, nil
 }
@@ -313,8 +313,8 @@ func (v *validation) switchPassword(ctx context.Context) (lifecycle.Secret, erro
 	return c.Password, err
 }
 
-// hide removes secrets from a program's output.
-func hide(s string, secrets ...lifecycle.Secret) string {
+// redactSecrets removes secrets from a program's output.
+func redactSecrets(s string, secrets ...lifecycle.Secret) string {
 	for _, secret := range secrets {
 		s = secret.Redact(s)
 	}

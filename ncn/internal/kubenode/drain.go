@@ -35,20 +35,20 @@ func (d Drain) Step(before ...step.Check) lifecycle.Step {
 		Summary: "cordon " + d.Outage.Node.Name + ", and evict its pods",
 		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",
 		Done: func(ctx context.Context) (bool, error) {
-			return d.holds(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.Empty() })
+			return d.checkPrediction(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.Empty() })
 		},
 		Before: step.All(step.All(before...), d.Outage.CouldSpare, d.Outage.CouldEvict),
-		Do:     d.drain,
+		Do:     d.cordonAndEvict,
 	}
 }
 
 // Predict tells what the drain would do now.
 func (d Drain) Predict(ctx context.Context) (*kube.Prediction, error) {
-	return kube.Predict(ctx, d.Node.API, d.Outage.Node.Name, d.options()...)
+	return kube.Predict(ctx, d.Node.API, d.Outage.Node.Name, d.drainOptions()...)
 }
 
-func (d Drain) options() []kube.Option {
-	opts := d.Node.options(kube.WithPolicy(d.Policy), kube.WithTimeout(d.Timeout))
+func (d Drain) drainOptions() []kube.Option {
+	opts := d.Node.kubeOptions(kube.WithPolicy(d.Policy), kube.WithTimeout(d.Timeout))
 	if d.GoesDown {
 		opts = append(opts, kube.SkipStrandedPods())
 	}
@@ -58,29 +58,29 @@ func (d Drain) options() []kube.Option {
 	return opts
 }
 
-// drain cordons the node while another worker can take its pods, and evicts them. After a failure it uncordons the node.
-func (d Drain) drain(ctx context.Context) error {
+// cordonAndEvict cordons the node while another worker can take its pods, and evicts them. After a failure it uncordons the node.
+func (d Drain) cordonAndEvict(ctx context.Context) error {
 	node := d.Outage.Node.Name
 	err := d.recheckDatabases(ctx)
 	if err == nil {
-		err = d.cordon(ctx)
+		err = d.cordonWithCapacity(ctx)
 	}
 	if err == nil && d.GoesDown {
-		err = services.MovePostgresLeaders(ctx, d.Services.worker(), d.Services.options()...)
+		err = services.MovePostgresLeaders(ctx, d.Services.newWorker(), d.Services.waitOptions()...)
 		if d.Services.WaivesPostgres && (errors.Is(err, lifecycle.Timeout) || errors.Is(err, lifecycle.Precondition)) {
 			lifecycle.Remark(ctx, "waived: "+err.Error())
 			err = nil
 		}
 	}
 	if err == nil {
-		err = kube.Drain(ctx, d.Node.API, node, d.options()...)
+		err = kube.Drain(ctx, d.Node.API, node, d.drainOptions()...)
 	}
 	if err == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 	defer cancel()
-	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.options()...))
+	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions()...))
 }
 
 // recheckDatabases repeats the checks from before the backup, because that may be long ago, and other nodes may have been drained
@@ -97,20 +97,20 @@ func (d Drain) recheckDatabases(ctx context.Context) error {
 	if kube.CordonedBy(n) == step.RunID(ctx) || !ready {
 		return nil
 	}
-	if err := services.EtcdPods(ctx, d.Node.API, d.Services.options()...); err != nil || d.Services.WaivesPostgres {
+	if err := services.WaitForEtcdPods(ctx, d.Node.API, d.Services.waitOptions()...); err != nil || d.Services.WaivesPostgres {
 		return err
 	}
-	return services.Postgres(ctx, d.Node.API, d.Services.options()...)
+	return services.WaitForPostgres(ctx, d.Node.API, d.Services.waitOptions()...)
 }
 
-// cordon cordons the node. Two workers that are drained at the same time must not wait for each other for ever. So if no worker
+// cordonWithCapacity cordons the node. Two workers that are drained at the same time must not wait for each other for ever. So if no worker
 // is left to take the pods, cordon uncordons the node again, and waits. The node whose name comes first tries again first.
-func (d Drain) cordon(ctx context.Context) error {
+func (d Drain) cordonWithCapacity(ctx context.Context) error {
 	for {
 		if err := d.Outage.WaitForCapacity(ctx); err != nil {
 			return err
 		}
-		if err := kube.Cordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.options()...); err != nil {
+		if err := kube.Cordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.kubeOptions()...); err != nil {
 			return err
 		}
 		if err := d.checkNoForeignCordon(ctx); err != nil {
@@ -123,7 +123,7 @@ func (d Drain) cordon(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := kube.Uncordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.options()...); err != nil {
+		if err := kube.Uncordon(ctx, d.Node.API, d.Outage.Node.Name, d.Node.kubeOptions()...); err != nil {
 			return err
 		}
 		if slices.ContainsFunc(nodes, func(n kube.Node) bool { return kube.CordonedBy(n) != "" && n.Name < d.Outage.Node.Name }) {
@@ -150,7 +150,7 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 }
 
 // checkPrediction applies test to the current drain prediction. A node that was not in Kubernetes at planning passes if it is still missing.
-func (d Drain) holds(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
+func (d Drain) checkPrediction(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
 	p, err := d.Predict(ctx)
 	switch {
 	case errors.Is(err, lifecycle.NotFound) && d.Node.Memory.UID == "":
@@ -169,7 +169,7 @@ func (d Drain) CheckCordoned(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	cordoned, err := d.holds(ctx, func(p *kube.Prediction) bool { return p.Cordoned })
+	cordoned, err := d.checkPrediction(ctx, func(p *kube.Prediction) bool { return p.Cordoned })
 	if err == nil && !cordoned {
 		err = lifecycle.Precondition.Errorf(
 			"the node was drained, but is no longer cordoned: find out who uses it, and make a new plan")

@@ -34,7 +34,7 @@ type Node struct {
 	IsOff func(context.Context) (bool, error)
 }
 
-func (n Node) options(more ...kube.Option) []kube.Option {
+func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
 	if n.Machine.Poll > 0 {
 		return append(more, kube.WithPoll(n.Machine.Poll))
 	}
@@ -50,8 +50,8 @@ func HasLost(now, had kube.Memory) bool {
 	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
 }
 
-// memory returns Memory, always with the node's name and rejoinedKey.
-func (n Node) memory() kube.Memory {
+// stateToRestore returns Memory, always with the node's name and rejoinedKey.
+func (n Node) stateToRestore() kube.Memory {
 	m := n.Memory
 	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
 	maps.Copy(m.Annotations, n.Memory.Annotations)
@@ -84,7 +84,7 @@ func (n Node) RemoveStep() lifecycle.Step {
 			return step.All(n.MayRemove)(ctx)
 		},
 		Do: func(ctx context.Context) error {
-			return kube.Remove(ctx, n.API, n.Memory, n.options(kube.WithTimeout(step.SettleTimeout), kube.WithProof(n.IsOff))...)
+			return kube.Remove(ctx, n.API, n.Memory, n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithProof(n.IsOff))...)
 		},
 	}
 }
@@ -100,11 +100,11 @@ func (n Node) RejoinStep() lifecycle.Step {
 			if lifecycle.InDryRun(ctx) {
 				return false, nil
 			}
-			ok, _, err := kube.Rejoined(ctx, n.API, n.memory())
+			ok, _, err := kube.Rejoined(ctx, n.API, n.stateToRestore())
 			return ok, err
 		},
 		Do: func(ctx context.Context) error {
-			return kube.Rejoin(ctx, n.API, n.memory(), n.options(kube.WithTimeout(step.BootTimeout))...)
+			return kube.Rejoin(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(step.BootTimeout))...)
 		},
 	}
 }
@@ -119,12 +119,12 @@ func (n Node) UncordonStep() lifecycle.Step {
 			now, err := n.API.Node(ctx, name)
 			return err == nil && !now.Unschedulable, err
 		},
-		Before: n.mayUncordon,
+		Before: n.checkMayUncordon,
 		Do:     func(ctx context.Context) error { return kube.Uncordon(ctx, n.API, name, kube.AnyOwner()) },
 	}
 }
 
-func (n Node) mayUncordon(ctx context.Context) error {
+func (n Node) checkMayUncordon(ctx context.Context) error {
 	name := n.Machine.Node.Name
 	now, err := n.API.Node(ctx, name)
 	if err != nil || !now.Unschedulable {
@@ -161,7 +161,7 @@ func (n Node) UncordonLeftStep() lifecycle.Step {
 			if by := kube.CordonedBy(now); err != nil || by == "" || by != n.LeftBy && !n.HasEnded(ctx, by) {
 				return err
 			}
-			return kube.Uncordon(ctx, n.API, name, n.options(kube.AnyOwner())...)
+			return kube.Uncordon(ctx, n.API, name, n.kubeOptions(kube.AnyOwner())...)
 		},
 	}
 }
@@ -181,10 +181,12 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 			}
 			if isWiped && !o.MayTakePods(ctx) { // the new Node has registered without a cordon
 				lifecycle.Remark(ctx, name+" is cordoned, because it is not back; repair the node, and uncordon it")
-				return kube.Cordon(ctx, n.API, name, n.options()...)
+				return kube.Cordon(ctx, n.API, name, n.kubeOptions()...)
 			}
-			return lifecycle.Wait(ctx, "Kubernetes, to take the cordon of "+name+" back", n.Machine.Interval(), step.SettleTimeout,
-				func(ctx context.Context) (bool, string, error) { return true, "", n.uncordon(ctx, mayBeErased) })
+			return lifecycle.Wait(ctx, "Kubernetes, to uncordon "+name, n.Machine.Interval(), step.SettleTimeout,
+				func(ctx context.Context) (bool, string, error) {
+					return true, "", n.uncordonUnlessErased(ctx, mayBeErased)
+				})
 		},
 	}
 }
@@ -199,7 +201,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 	var now kube.Node
 	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned", n.Machine.Interval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
-			err := kube.Cordon(ctx, n.API, node, n.options()...)
+			err := kube.Cordon(ctx, n.API, node, n.kubeOptions()...)
 			if err == nil {
 				now, err = n.API.Node(ctx, node)
 			}
@@ -221,7 +223,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 		return nil
 	}
 	// Labels and taints need no ready node. The next plan restores what is still missing.
-	_ = kube.Rejoin(ctx, n.API, n.memory(), n.options(kube.WithTimeout(time.Minute))...)
+	_ = kube.Rejoin(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(time.Minute))...)
 	return ctx.Err()
 }
 
@@ -234,7 +236,7 @@ func (n Node) mayBeBooting(ctx context.Context) bool {
 	return !off
 }
 
-func (n Node) uncordon(ctx context.Context, mayBeErased func(context.Context) bool) error {
+func (n Node) uncordonUnlessErased(ctx context.Context, mayBeErased func(context.Context) bool) error {
 	name := n.Machine.Node.Name
 	switch now, err := n.API.Node(ctx, name); {
 	case errors.Is(err, lifecycle.NotFound):
@@ -245,5 +247,5 @@ func (n Node) uncordon(ctx context.Context, mayBeErased func(context.Context) bo
 		lifecycle.Remark(ctx, name+" stays cordoned: the erasing began, and the node has not come back; rebuild it")
 		return nil
 	}
-	return kube.Uncordon(ctx, n.API, name, n.options()...)
+	return kube.Uncordon(ctx, n.API, name, n.kubeOptions()...)
 }

@@ -35,19 +35,19 @@ type Services struct {
 	Projections services.Projections
 }
 
-func (s Services) worker() services.Worker {
+func (s Services) newWorker() services.Worker {
 	return services.Worker{API: s.API, Exec: fence.Runner(s.Machine.Exec), Inventory: s.Inventory, Node: s.Machine.Node}
 }
 
-func (s Services) options() []services.Option {
+func (s Services) waitOptions() []services.Option {
 	m := s.Machine
 	return []services.Option{
-		services.WithPoll(m.Poll), services.WithTimeout(m.Timeouts.Services), services.Without(m.Node.Name),
+		services.WithPoll(m.Poll), services.WithTimeout(m.Timeouts.Services), services.IgnoreFaultsOf(m.Node.Name),
 	}
 }
 
 func (s Services) cfsOptions() []services.Option {
-	return append(s.options(), services.WithTimeout(s.Machine.Timeouts.ForConfiguration()))
+	return append(s.waitOptions(), services.WithTimeout(s.Machine.Timeouts.ForConfiguration()))
 }
 
 // stepTimeout outlasts one wait for a service.
@@ -56,7 +56,7 @@ func (s Services) stepTimeout() time.Duration { return s.Machine.Timeouts.ForSer
 // BeforeDrainSteps returns the checks before the drain of a worker.
 func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 	node := s.Machine.Node
-	opts := s.options()
+	opts := s.waitOptions()
 	steps := []lifecycle.Step{
 		{
 			ID: "nexus-images", Effect: lifecycle.Idempotent, Timeout: 2*s.Machine.Timeouts.ForCapacity() + time.Minute,
@@ -71,15 +71,15 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 		},
 		{
 			ID: "etcd-pods", Effect: lifecycle.Read, Timeout: s.stepTimeout(),
-			Summary: "wait until the pods of every etcd run",
+			Summary: "wait until all etcd clusters in pods are complete",
 			Help:    "Check the pod that the reason names.",
-			Do:      func(ctx context.Context) error { return services.EtcdPods(ctx, s.API, opts...) },
+			Do:      func(ctx context.Context) error { return services.WaitForEtcdPods(ctx, s.API, opts...) },
 		},
 		{
 			ID: "postgres", Effect: lifecycle.Read, Timeout: s.stepTimeout(),
 			Summary: "wait until every Postgres is healthy: its leader, its members, their lag",
 			Help:    "Check the cluster that the reason names with patronictl list.",
-			Do:      func(ctx context.Context) error { return services.Postgres(ctx, s.API, opts...) },
+			Do:      func(ctx context.Context) error { return services.WaitForPostgres(ctx, s.API, opts...) },
 		},
 	}
 	if s.UsesCFS && !s.IsHalfBuilt {
@@ -87,7 +87,9 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 			ID: "configuration", Effect: lifecycle.Read, Timeout: s.Machine.Timeouts.ForConfiguration() + time.Minute,
 			Summary: "wait until the configuration of " + node.Name + " has settled",
 			Help:    "Check the node with cray cfs components describe, and configure it again.",
-			Do:      func(ctx context.Context) error { return services.Configured(ctx, s.CFS, node.XName, s.cfsOptions()...) },
+			Do: func(ctx context.Context) error {
+				return services.WaitUntilConfigured(ctx, s.CFS, node.XName, s.cfsOptions()...)
+			},
 		})
 	}
 	return steps
@@ -97,16 +99,16 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 // skipped once Kubernetes reports it as not ready, and answers after its rebuild.
 func (s Services) pullImages(ctx context.Context) error {
 	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.Interval(), s.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
-		err := services.PullImages(ctx, s.worker(), s.Images)
-		if err != nil && unanswered(err) {
+		err := services.PullImages(ctx, s.newWorker(), s.Images)
+		if err != nil && areAllUnreachable(err) {
 			return false, err.Error(), nil
 		}
 		return err == nil, "", err
 	})
 }
 
-// unanswered reports whether all errors mean that nodes were not reached.
-func unanswered(err error) bool {
+// areAllUnreachable reports whether all errors mean that nodes were not reached.
+func areAllUnreachable(err error) bool {
 	temporary := []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Unknown, lifecycle.Denied}
 	var all *multierror.Error
 	if !errors.As(err, &all) {
@@ -118,7 +120,7 @@ func unanswered(err error) bool {
 // AfterReturnSteps returns the steps for a worker that has come back.
 func (s Services) AfterReturnSteps() []lifecycle.Step {
 	node := s.Machine.Node
-	opts := s.options()
+	opts := s.waitOptions()
 	var steps []lifecycle.Step
 	if s.UsesCPS {
 		summary := "nothing: " + node.Name + " projected no content"
@@ -132,14 +134,14 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 				if lifecycle.InDryRun(ctx) && s.Projections.Had {
 					return false, nil
 				}
-				ok, _, err := services.Projected(ctx, s.CPS, s.Projections)
+				ok, _, err := services.CheckProjected(ctx, s.CPS, s.Projections)
 				if errors.Is(err, lifecycle.NotFound) {
 					return false, nil // right after its boot the service may not know the node
 				}
 				return ok, err
 			},
 			Do: func(ctx context.Context) error {
-				return services.Project(ctx, s.CPS, s.Projections, opts...)
+				return services.RestoreProjector(ctx, s.CPS, s.Projections, opts...)
 			},
 		})
 	}
@@ -150,7 +152,7 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 		ID: "key-pods", Effect: lifecycle.Read, Timeout: s.stepTimeout(),
 		Summary: "wait until the key pods of " + node.Name + " have started",
 		Help:    "Check the pod that the reason names, then run the operation post-rebuild-kube.",
-		Do:      func(ctx context.Context) error { return services.KeyPods(ctx, s.API, node.Name, opts...) },
+		Do:      func(ctx context.Context) error { return services.WaitForKeyPods(ctx, s.API, node.Name, opts...) },
 	})
 }
 
@@ -162,7 +164,7 @@ func (s Services) ConfiguredStep() lifecycle.Step {
 		Summary: "wait until " + node.Name + " is configured",
 		Help:    "Check the log of the CFS session, and configure the node again.",
 		Do: func(ctx context.Context) error {
-			return services.Reconfigured(ctx, s.CFS, node.XName, s.cfsOptions()...)
+			return services.WaitUntilReconfigured(ctx, s.CFS, node.XName, s.cfsOptions()...)
 		},
 	}
 }
@@ -170,7 +172,7 @@ func (s Services) ConfiguredStep() lifecycle.Step {
 // CheckConfigurable refuses a node that CFS would not configure after a reboot (docs-csm, Reboot_NCNs.md).
 func (s Services) CheckConfigurable(ctx context.Context) error {
 	xname := s.Machine.Node.XName
-	if _, _, err := services.ConfiguredNow(ctx, s.CFS, xname); errors.Is(err, lifecycle.Precondition) && !s.WaivesCFS {
+	if _, _, err := services.CheckConfigured(ctx, s.CFS, xname); errors.Is(err, lifecycle.Precondition) && !s.WaivesCFS {
 		return fmt.Errorf("%w; a boot configures the node again only after: "+
 			"cray cfs components update %s --enabled false --error-count 0", err, xname)
 	}

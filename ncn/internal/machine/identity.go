@@ -66,7 +66,7 @@ func (m Machine) CheckSilent(ctx context.Context) error {
 // Inspect asks whichever machine answers for its identity.
 func (m Machine) Inspect(ctx context.Context) (Identity, error) {
 	id, err := m.InspectWith(ctx, Command("ncn.inspect"))
-	return id, m.explain(err)
+	return id, m.addAdvice(err)
 }
 
 // InspectWith is Inspect with the caller's choice of host keys in cmd, and adds no advice to errors.

@@ -35,10 +35,10 @@ func (m Machine) Peer(node lifecycle.Node) Machine {
 // Run runs a command, and adds advice to its error.
 func (m Machine) Run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	out, err := m.Exec.Run(ctx, m.Node, cmd)
-	return out, m.explain(err)
+	return out, m.addAdvice(err)
 }
 
-func (m Machine) explain(err error) error {
+func (m Machine) addAdvice(err error) error {
 	switch {
 	case errors.As(err, new(*lifecycle.ExitError)):
 		return fmt.Errorf("a command on %s failed: %w", m.Node.Name, err)

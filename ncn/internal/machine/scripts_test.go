@@ -18,7 +18,7 @@ func TestWipeListsDisksAsDisksScript(t *testing.T) {
 	require.Contains(t, Scripts()["ncn.wipe-start"], "\n"+listing+"}\n")
 }
 
-func writeBeneath(t *testing.T, root string, files map[string]string) {
+func writeFilesUnderRoot(t *testing.T, root string, files map[string]string) {
 	t.Helper()
 	for name, text := range files {
 		require.NoError(t, os.MkdirAll(filepath.Dir(root+name), 0o700))
@@ -26,8 +26,8 @@ func writeBeneath(t *testing.T, root string, files map[string]string) {
 	}
 }
 
-// runBeneath runs a script with another root directory, and returns its output.
-func runBeneath(t *testing.T, root, script, stdin string) string {
+// runScriptUnderRoot runs a script with another root directory, and returns its output.
+func runScriptUnderRoot(t *testing.T, root, script, stdin string) string {
 	t.Helper()
 	var beneath []string
 	for _, dir := range []string{"/root/", "/etc/", "/sys/", "/proc/", "/run/", "/var/"} {
@@ -44,9 +44,9 @@ func runBeneath(t *testing.T, root, script, stdin string) string {
 func TestFenceScript(t *testing.T) {
 	root := t.TempDir()
 	for _, epoch := range []string{"9", "10", "2"} {
-		runBeneath(t, root, "ncn.wipe-fence", "run-1\n"+epoch+"\n")
+		runScriptUnderRoot(t, root, "ncn.wipe-fence", "run-1\n"+epoch+"\n")
 	}
-	require.Equal(t, "stale\n", runBeneath(t, root, "ncn.wipe-start", "run-1\n9\n"))
+	require.Equal(t, "stale\n", runScriptUnderRoot(t, root, "ncn.wipe-start", "run-1\n9\n"))
 }
 
 func TestInspectScript(t *testing.T) {
@@ -73,12 +73,12 @@ func TestInspectScript(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			root := t.TempDir()
-			writeBeneath(t, root, files{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
-			writeBeneath(t, root, tt.files)
+			writeFilesUnderRoot(t, root, files{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
+			writeFilesUnderRoot(t, root, tt.files)
 			for name := range tt.files {
 				require.NoError(t, os.Chtimes(root+name, time.Time{}, time.Unix(7, 0)))
 			}
-			got, err := parseIdentity([]byte(runBeneath(t, root, "ncn.inspect", "")))
+			got, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "")))
 			require.NoError(t, err)
 			tt.want.Boot, tt.want.CmdLine = "b", "c"
 			require.Equal(t, tt.want, got)
@@ -110,11 +110,11 @@ func TestScriptsKeepLastLineWithoutNewline(t *testing.T) {
 		t.Run(tt.script, func(t *testing.T) {
 			root := t.TempDir()
 			file := filepath.Join(root, tt.dir, tt.file)
-			writeBeneath(t, root, map[string]string{
+			writeFilesUnderRoot(t, root, map[string]string{
 				tt.dir + "/" + tt.file: tt.was, "/etc/cray/xname": "x", "/sys/class/dmi/id/product_uuid": "u", "/proc/sys/kernel/random/boot_id": "b",
 				"/bin/systemctl": "#!/bin/sh\n",
 			})
-			runBeneath(t, root, tt.script, tt.stdin)
+			runScriptUnderRoot(t, root, tt.script, tt.stdin)
 			got, err := os.ReadFile(file)
 			require.NoError(t, err)
 			require.Equal(t, tt.want, string(got))
@@ -135,11 +135,11 @@ func FuzzParseIdentity(f *testing.F) {
 // A copy that keeps an old time of modification counts as a change too.
 func TestChangedScript(t *testing.T) {
 	root := t.TempDir()
-	writeBeneath(t, root, map[string]string{"/root/.ssh/copied": "", "/etc/cray/xname": "", "/etc/cloud/cloud-init.disabled": ""})
+	writeFilesUnderRoot(t, root, map[string]string{"/root/.ssh/copied": "", "/etc/cray/xname": "", "/etc/cloud/cloud-init.disabled": ""})
 	require.NoError(t, os.Chtimes(root+"/root/.ssh/copied", time.Time{}, time.Unix(7, 0)))
 	list := func(firstBootEnded time.Time) string {
 		require.NoError(t, os.Chtimes(root+"/etc/cloud/cloud-init.disabled", time.Time{}, firstBootEnded))
-		return runBeneath(t, root, "ncn.changed", "2\n"+root[1:]+"/root/.ssh\n"+root[1:]+"/absent\n")
+		return runScriptUnderRoot(t, root, "ncn.changed", "2\n"+root[1:]+"/root/.ssh\n"+root[1:]+"/absent\n")
 	}
 	require.Equal(t, root+"/root/.ssh/copied\n", list(time.Now().Add(-time.Hour)))
 	require.Empty(t, list(time.Now().Add(time.Hour)))
@@ -147,9 +147,9 @@ func TestChangedScript(t *testing.T) {
 
 func TestInspectReportsTheMarkOfTheFiles(t *testing.T) {
 	root := t.TempDir()
-	writeBeneath(t, root, map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
-	runBeneath(t, root, "ncn.mark-files", "restored\na/prefix\nan/image\n")
-	id, err := parseIdentity([]byte(runBeneath(t, root, "ncn.inspect", "")))
+	writeFilesUnderRoot(t, root, map[string]string{"/proc/sys/kernel/random/boot_id": "b", "/proc/cmdline": "c"})
+	runScriptUnderRoot(t, root, "ncn.mark-files", "restored\na/prefix\nan/image\n")
+	id, err := parseIdentity([]byte(runScriptUnderRoot(t, root, "ncn.inspect", "")))
 	require.NoError(t, err)
 	require.Equal(t, Mark{Stage: "restored", Source: "a/prefix", Image: "an/image"}, id.Mark)
 }

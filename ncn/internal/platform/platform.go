@@ -132,8 +132,8 @@ func (n Node) CheckPrerequisites(ctx context.Context) (all error) {
 		applies bool
 		check   step.Check
 	}{
-		{CheckDVS, n.Facts.DVS, n.couldSpareDVS},
-		{CheckISCSITargets, n.Facts.ISCSI && !n.Facts.IsOut, n.couldSpareTarget},
+		{CheckDVS, n.Facts.DVS, n.checkDVSCapacity},
+		{CheckISCSITargets, n.Facts.ISCSI && !n.Facts.IsOut, n.checkISCSICapacity},
 		{CheckISCSISessions, n.Erases && n.Facts.ISCSIClients, n.checkSessions},
 		{CheckHooks, n.Erases && role == lifecycle.Worker, n.checkHooks},
 		{CheckImageRole, n.Erases && role != lifecycle.Storage, n.checkImageRole},

@@ -17,11 +17,11 @@ import (
 // (docs-csm: check-dvs-services.yaml of 1.4, and pull 6552).
 const minServers = 2
 
-func (n Node) couldSpareDVS(ctx context.Context) error {
+func (n Node) checkDVSCapacity(ctx context.Context) error {
 	return n.checkServers(ctx, machine.DVS, n.Width)
 }
 
-func (n Node) couldSpareTarget(ctx context.Context) error {
+func (n Node) checkISCSICapacity(ctx context.Context) error {
 	return n.checkServers(ctx, machine.ISCSITarget, n.Width)
 }
 
@@ -64,7 +64,7 @@ func (n Node) countServers(ctx context.Context, feature string) (serving, busy i
 		features, _ := n.Machine.Peer(peer).Features(ctx) // a worker that does not answer does not count
 		serves := features.Has(feature)
 		if serves && feature == machine.DVS && n.CPS != nil {
-			serves, _, err = services.Projected(ctx, n.CPS, services.Projections{Node: peer.Name, Had: true})
+			serves, _, err = services.CheckProjected(ctx, n.CPS, services.Projections{Node: peer.Name, Had: true})
 			if errors.Is(err, lifecycle.NotFound) { // the site has DVS without CPS
 				serves = true
 			} else if err != nil {

@@ -121,7 +121,7 @@ func TestRebuildAfterAWipeOfAnErasedNode(t *testing.T) {
 		before := readFile(t, w, "/root/.ssh/id_rsa")
 		_ = rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "rejoin")
 		host := w.Site().Host("ncn-w001")
-		require.NoError(t, ncn.Wipe(t.Context(), emptied(t, w, host), ncn.Worker))
+		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
 		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker))
 		require.Equal(t, before, readFile(t, w, "/root/.ssh/id_rsa"))
 	})
@@ -171,7 +171,7 @@ func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 				require.NoError(t, ncn.Backup(t.Context(), host))
 				w.AllowArmed("ncn-w001")
 				require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
-				require.NoError(t, ncn.Reboot(t.Context(), emptied(t, w, host), ncn.AllowErase()))
+				require.NoError(t, ncn.Reboot(t.Context(), drainByHand(t, w, host), ncn.AllowErase()))
 				require.NoError(t, ncn.Backup(t.Context(), host))
 
 				require.NoError(t, verb(t.Context(), host, ncn.Worker))

@@ -10,24 +10,24 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// configuredLooks is the number of polling intervals for which a node must stay configured after a boot. Default: a minute.
-const configuredLooks = 12
+// stablePolls is the number of polling intervals for which a node must stay configured after a boot. Default: a minute.
+const stablePolls = 12
 
-// Configured waits until CFS is not configuring the node, so that the node may be rebuilt: see [ConfiguredNow]. The deadline is
+// WaitUntilConfigured waits until CFS is not configuring the node, so that the node may be rebuilt: see [CheckConfigured]. The deadline is
 // 15 minutes, or [WithTimeout]. Errors: Invalid (nil cfs, no xname), Precondition (the configuration failed), Timeout, and the
 // errors of cfs.
-func Configured(ctx context.Context, cfs Configuration, xname string, opts ...Option) error {
-	const op = "services.Configured"
-	if err := needCFS(op, cfs, xname); err != nil {
+func WaitUntilConfigured(ctx context.Context, cfs Configuration, xname string, opts ...Option) error {
+	const op = "services.WaitUntilConfigured"
+	if err := checkCFSArgs(op, cfs, xname); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(configured(ctx, cfs, xname, gather(opts)), op, xname)
+	return lifecycle.Wrap(waitUntilConfigured(ctx, cfs, xname, newOptions(opts)), op, xname)
 }
 
-func configured(ctx context.Context, cfs Configuration, xname string, o options) error {
-	return until(ctx, o, "the configuration of "+xname, configurationHint(xname),
+func waitUntilConfigured(ctx context.Context, cfs Configuration, xname string, o options) error {
+	return waitUntil(ctx, o, "the configuration of "+xname, configurationHint(xname),
 		func(ctx context.Context) (bool, string, error) {
-			ok, why, err := configuredNow(ctx, cfs, xname)
+			ok, why, err := checkConfigured(ctx, cfs, xname)
 			if err == nil && !ok {
 				err = lifecycle.SafePoint(ctx) // the wait may take hours
 			}
@@ -38,51 +38,51 @@ func configured(ctx context.Context, cfs Configuration, xname string, o options)
 // CheckConfigured reports whether the configuration service (CFS) is idle for a node, and why not. CFS configures a node that has a desired configuration, is enabled, and has the status pending. A failed configuration is a Precondition error, because waiting does not repair it.
 //
 // Errors: Invalid (nil cfs, no xname), Precondition, and the errors of cfs.
-func ConfiguredNow(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
-	const op = "services.ConfiguredNow"
-	if err := needCFS(op, cfs, xname); err != nil {
+func CheckConfigured(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
+	const op = "services.CheckConfigured"
+	if err := checkCFSArgs(op, cfs, xname); err != nil {
 		return false, "", err
 	}
-	ok, why, err = configuredNow(ctx, cfs, xname)
+	ok, why, err = checkConfigured(ctx, cfs, xname)
 	return ok, why, lifecycle.Wrap(err, op, xname)
 }
 
-func configuredNow(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
-	c, err := component(ctx, cfs, xname)
+func checkConfigured(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
+	c, err := findComponent(ctx, cfs, xname)
 	switch {
 	case err != nil:
 		return false, "", err
 	case c == nil || c.Desired == "":
 		return true, "", nil
 	case c.Status == FailedConfig:
-		return false, "", failedConfig(xname, *c)
+		return false, "", newConfigFailedError(xname, *c)
 	case c.Enabled && c.Status == Configuring:
 		return false, "its configuration " + c.Desired + " is pending", nil
 	}
 	return true, "", nil
 }
 
-// Reconfigured waits until CFS has configured a node after its boot. Nodes that CFS does not know pass at once, and so do
+// WaitUntilReconfigured waits until CFS has configured a node after its boot. Nodes that CFS does not know pass at once, and so do
 // enabled nodes without a desired configuration.
 //
 // Right after a boot, CFS may still show the status from before the boot, until the node's reporter clears it. Therefore the
 // node must stay configured for 12 polling intervals (by default, a minute). The deadline is 15 minutes, or [WithTimeout], and
 // must be longer than these 12 intervals. Errors: Invalid (nil cfs, no xname), Precondition (the configuration failed),
 // Timeout, and the errors of cfs.
-func Reconfigured(ctx context.Context, cfs Configuration, xname string, opts ...Option) error {
-	const op = "services.Reconfigured"
-	if err := needCFS(op, cfs, xname); err != nil {
+func WaitUntilReconfigured(ctx context.Context, cfs Configuration, xname string, opts ...Option) error {
+	const op = "services.WaitUntilReconfigured"
+	if err := checkCFSArgs(op, cfs, xname); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(reconfigured(ctx, cfs, xname, gather(opts)), op, xname)
+	return lifecycle.Wrap(waitUntilReconfigured(ctx, cfs, xname, newOptions(opts)), op, xname)
 }
 
-func reconfigured(ctx context.Context, cfs Configuration, xname string, o options) error {
+func waitUntilReconfigured(ctx context.Context, cfs Configuration, xname string, o options) error {
 	var since time.Time // when the polls began to find the node configured
-	quiet := configuredLooks * cmp.Or(o.poll, checkPoll)
-	return until(ctx, o, "the configuration of "+xname+" after its boot", configurationHint(xname),
+	quiet := stablePolls * cmp.Or(o.poll, checkPoll)
+	return waitUntil(ctx, o, "the configuration of "+xname+" after its boot", configurationHint(xname),
 		func(ctx context.Context) (bool, string, error) {
-			settled, why, err := reconfiguredNow(ctx, cfs, xname)
+			settled, why, err := checkReconfigured(ctx, cfs, xname)
 			switch {
 			case err != nil:
 				return false, "", err
@@ -100,8 +100,8 @@ func reconfigured(ctx context.Context, cfs Configuration, xname string, o option
 
 const nothingToConfigure = "there is nothing to configure"
 
-func reconfiguredNow(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
-	c, err := component(ctx, cfs, xname)
+func checkReconfigured(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
+	c, err := findComponent(ctx, cfs, xname)
 	switch {
 	case err != nil:
 		return false, "", err
@@ -112,15 +112,15 @@ func reconfiguredNow(ctx context.Context, cfs Configuration, xname string) (ok b
 	case c.Desired == "":
 		return true, nothingToConfigure, nil
 	case c.Status == FailedConfig:
-		return false, "", failedConfig(xname, *c)
+		return false, "", newConfigFailedError(xname, *c)
 	case c.Status != FullyConfigured:
 		return false, "its configuration " + c.Desired + " is " + string(c.Status), nil
 	}
 	return true, "", nil
 }
 
-// component returns nil for a node that the service does not know.
-func component(ctx context.Context, cfs Configuration, xname string) (*Component, error) {
+// findComponent returns nil for a node that the service does not know.
+func findComponent(ctx context.Context, cfs Configuration, xname string) (*Component, error) {
 	c, err := cfs.Component(ctx, xname)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, nil
@@ -131,7 +131,7 @@ func component(ctx context.Context, cfs Configuration, xname string) (*Component
 	return &c, nil
 }
 
-func failedConfig(xname string, c Component) error {
+func newConfigFailedError(xname string, c Component) error {
 	return lifecycle.Errorf(lifecycle.Precondition, "", "",
 		"configuration %s failed after %d attempts; %s", c.Desired, c.Errors, configurationHint(xname))
 }
@@ -140,7 +140,7 @@ func configurationHint(xname string) string {
 	return "see cray cfs components describe " + xname + " and the log of its last session"
 }
 
-func needCFS(op string, cfs Configuration, xname string) error {
+func checkCFSArgs(op string, cfs Configuration, xname string) error {
 	if cfs == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, xname, "the configuration service is nil; give one")
 	}

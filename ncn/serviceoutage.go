@@ -19,7 +19,7 @@ type serviceWatch struct {
 }
 
 // addOutageRecovery makes the steps wait for a service that is down, once the node is erased. A run that ended at that point would leave the node without a system.
-func (w serviceWatch) outlastOutages(r runbook) {
+func (w serviceWatch) addOutageRecovery(r runbook) {
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
 			steps[i].Recover = w.newRecovery()
@@ -47,7 +47,7 @@ func (w serviceWatch) isErased(ctx context.Context) bool {
 
 // awaitServices waits until all services answer again, and reports whether they do. A cancel ends the wait; a Finally step needs a second cancel.
 func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
-	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outage()
+	interval, timeout := 6*w.site.pollInterval(), w.site.Timeouts.outageTimeout()
 	err := lifecycle.Wait(ctx, "the end of an outage", interval, timeout, func(ctx context.Context) (bool, string, error) {
 		if err := lifecycle.SafePoint(ctx); err != nil {
 			return false, "", err
@@ -60,7 +60,7 @@ func (w serviceWatch) awaitServices(ctx context.Context) (bool, error) {
 // probeServices returns Unavailable for the first service of the site that does not answer. The node and its BMC are not probed: their faults need an operator.
 func (w serviceWatch) probeServices(ctx context.Context) error {
 	s, node := w.site, w.facts.Node
-	bmc, hasBMC := boot.BMC{Power: s.Power, Machine: s.machine(node)}, s.Power != nil && node.BMC != ""
+	bmc, hasBMC := boot.BMC{Power: s.Power, Machine: s.newMachine(node)}, s.Power != nil && node.BMC != ""
 	for _, probe := range []struct {
 		name   string
 		isUsed bool
@@ -70,8 +70,8 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		{"the inventory", true, func(ctx context.Context) (any, error) { return s.Inventory.Node(ctx, node.Name) }},
 		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},
 		{"etcd", node.Role == lifecycle.Master && s.Etcd != nil, func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) }},
-		{"CFS", w.facts.uses(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
-		{"CPS", w.facts.uses(viaCPS), func(ctx context.Context) (any, error) { return s.CPS.Projectors(ctx) }},
+		{"CFS", w.facts.usesTransport(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
+		{"CPS", w.facts.usesTransport(viaCPS), func(ctx context.Context) (any, error) { return s.CPS.Projectors(ctx) }},
 		{"HSM", hasBMC, func(ctx context.Context) (any, error) { return nil, bmc.CheckPermitted(ctx) }},
 		{"the source of the BMC's password", hasBMC && s.Credentials != nil, func(ctx context.Context) (any, error) {
 			return s.Credentials.Credential(ctx, "bmc/"+bmc.Address().String())

@@ -21,15 +21,15 @@ func TestLockedBMC(t *testing.T) {
 	untouched := func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes, err error) {
 		require.ErrorIs(t, err, lifecycle.Conflict)
 		require.ErrorContains(t, err, "alice")
-		require.Zero(t, count(w, fakes.KubeEvict, ""))
-		require.Zero(t, count(w, fakes.PowerSet, ""))
+		require.Zero(t, countCalls(w, fakes.KubeEvict, ""))
+		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 		require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 	}
 	t.Run("before the plan", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 			w.LockBMC("ncn-w001", "alice", "firmware update")
-			err := rebuild(t.Context(), w, guarded(w), nil)
+			err := planAndRunRebuild(t.Context(), w, guarded(w), nil)
 			untouched(t, w, k, err)
 			var state *lifecycle.StateError
 			require.ErrorAs(t, err, &state)
@@ -37,23 +37,23 @@ func TestLockedBMC(t *testing.T) {
 		})
 	})
 	t.Run("after the plan", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-			err := rebuild(t.Context(), w, guarded(w), func() { w.LockBMC("ncn-w001", "alice", "firmware update") })
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			err := planAndRunRebuild(t.Context(), w, guarded(w), func() { w.LockBMC("ncn-w001", "alice", "firmware update") })
 			untouched(t, w, k, err)
 		})
 	})
 	t.Run("behind a fallback", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 			w.LockBMC("ncn-w001", "alice", "firmware update")
 			site := w.Site()
 			site.Power = power.Fallback(power.Guard(site.Power, w.Locks()), power.Guard(site.Power, w.Locks()))
-			untouched(t, w, k, rebuild(t.Context(), w, site, nil))
+			untouched(t, w, k, planAndRunRebuild(t.Context(), w, site, nil))
 		})
 	})
 	t.Run("another node's", func(t *testing.T) {
-		inBubble(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 			w.LockBMC("ncn-w002", "alice", "firmware update")
-			require.NoError(t, rebuild(t.Context(), w, guarded(w), nil))
+			require.NoError(t, planAndRunRebuild(t.Context(), w, guarded(w), nil))
 		})
 	})
 }
@@ -73,23 +73,23 @@ func TestUnusableBMC(t *testing.T) {
 	} {
 		untouched := func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes, err error) {
 			require.ErrorContains(t, err, c.says)
-			require.Zero(t, count(w, fakes.KubeEvict, ""))
-			require.Zero(t, count(w, fakes.PowerSet, ""))
+			require.Zero(t, countCalls(w, fakes.KubeEvict, ""))
+			require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 			require.False(t, kubeNode(t, k, node).Unschedulable)
 			require.Equal(t, 1, w.Machine(node).Generation())
 		}
 		t.Run(name+", before the plan", func(t *testing.T) {
-			inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 				c.spoil(w)
-				err := rebuild(t.Context(), w, w.Site(), nil)
+				err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 				untouched(t, w, k, err)
 				require.ErrorIs(t, err, c.kind)
 				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
 			})
 		})
 		t.Run(name+", after the plan", func(t *testing.T) {
-			inBubble(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-				untouched(t, w, k, rebuild(t.Context(), w, w.Site(), func() { c.spoil(w) }))
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+				untouched(t, w, k, planAndRunRebuild(t.Context(), w, w.Site(), func() { c.spoil(w) }))
 			})
 		})
 	}

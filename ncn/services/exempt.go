@@ -8,14 +8,14 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Without makes [EtcdPods] and [Postgres] accept faults that the node causes, so that these faults
+// IgnoreFaultsOf makes [WaitForEtcdPods] and [WaitForPostgres] accept faults that the node causes, so that these faults
 // do not forbid the node's repair. All other members must be healthy. Accepted are:
 //   - unhealthy members on the node;
 //   - one missing or unscheduled member of each cluster, while the node is cordoned, not ready or
 //     deleted, and has no other member of that cluster.
-func Without(node string) Option { return func(o *options) { o.without = node } }
+func IgnoreFaultsOf(node string) Option { return func(o *options) { o.without = node } }
 
-// exemptNode is the node of [Without]. The zero exemptNode exempts nothing.
+// exemptNode is the node of [IgnoreFaultsOf]. The zero exemptNode exempts nothing.
 type exemptNode struct {
 	name string
 	out  bool // no pod can be scheduled there
@@ -32,7 +32,7 @@ func readExemptNode(ctx context.Context, api kube.Nodes, name string) (exemptNod
 	return exemptNode{name, !isSchedulable(n)}, err
 }
 
-func (e exemptNode) is(node string) bool { return node != "" && node == e.name }
+func (e exemptNode) matchesNode(node string) bool { return node != "" && node == e.name }
 
 func isSchedulable(n kube.Node) bool {
 	ready, _ := n.Ready()

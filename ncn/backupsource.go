@@ -19,8 +19,8 @@ type sourceSelector struct {
 	destroysOSDs bool
 }
 
-func (r *reader) newSelector() sourceSelector {
-	return sourceSelector{r.facts, &r.files, r.backups(), r.inspected, r.spec.DestroyOSDs}
+func (r *factReader) newSourceSelector() sourceSelector {
+	return sourceSelector{r.facts, &r.files, r.newBackup(), r.inspected, r.spec.DestroyOSDs}
 }
 
 // selectSource takes the caller's choice, or else the only plausible backup.

@@ -22,19 +22,19 @@ const (
 	worldPG   = "cray-smd-postgres"
 )
 
-// worldWorker is the first worker of a world of three.
-func worldWorker(t *testing.T) (*fakes.Cluster, rebuilt) {
+// newClusterWorker returns a fake cluster with three workers, and its first worker.
+func newClusterWorker(t *testing.T) (*fakes.Cluster, rebuiltWorker) {
 	t.Helper()
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	node, err := w.Node(t.Context(), "ncn-w001")
 	require.NoError(t, err)
-	return w, rebuilt{services.Worker{API: w.Kube(), Exec: w.Exec(), Inventory: w, Node: node}, w.CFS(), w.CPS()}
+	return w, rebuiltWorker{services.Worker{API: w.Kube(), Exec: w.Exec(), Inventory: w, Node: node}, w.CFS(), w.CPS()}
 }
 
 func TestWorldHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, worker := worldWorker(t)
-		p, err := preRebuild(t.Context(), worker, services.WithTimeout(time.Minute))
+		w, worker := newClusterWorker(t)
+		p, err := runPreRebuildChecks(t.Context(), worker, services.WithTimeout(time.Minute))
 		require.NoError(t, err)
 		require.Equal(t, services.Projections{Node: "ncn-w001", Had: true}, p)
 		images, err := services.NexusImages(t.Context(), w.Kube())
@@ -43,7 +43,7 @@ func TestWorldHolds(t *testing.T) {
 			require.ElementsMatch(t, images, w.Machine(name).Images())
 		}
 		require.Empty(t, w.Machine("ncn-w001").Images())
-		require.NoError(t, postRebuild(t.Context(), worker, p))
+		require.NoError(t, runPostRebuildChecks(t.Context(), worker, p))
 	})
 }
 
@@ -112,9 +112,9 @@ func TestWorldBroken(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w, worker := worldWorker(t)
+				w, worker := newClusterWorker(t)
 				tt.spoil(t, w)
-				_, err := preRebuild(t.Context(), worker, services.WithTimeout(time.Minute))
+				_, err := runPreRebuildChecks(t.Context(), worker, services.WithTimeout(time.Minute))
 				var e *lifecycle.Error
 				require.ErrorAs(t, err, &e)
 				require.Equal(t, tt.step, e.Step, err)
@@ -129,13 +129,13 @@ func TestWorldBroken(t *testing.T) {
 // back.
 func TestWorldLosesPower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, worker := worldWorker(t)
+		w, worker := newClusterWorker(t)
 		bmc := power.BMC{Host: w.Machine("ncn-w002").BMC()}
 		require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOff))
 		time.Sleep(2 * time.Minute)
 
-		require.ErrorIs(t, services.EtcdPods(t.Context(), w.Kube(), services.WithTimeout(time.Minute)), lifecycle.Timeout)
-		err := services.Postgres(t.Context(), w.Kube(), services.WithTimeout(time.Minute))
+		require.ErrorIs(t, services.WaitForEtcdPods(t.Context(), w.Kube(), services.WithTimeout(time.Minute)), lifecycle.Timeout)
+		err := services.WaitForPostgres(t.Context(), w.Kube(), services.WithTimeout(time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "ncn-w002")
 		images := []string{"registry.local/csm-docker/busybox:1.34"}
@@ -144,7 +144,7 @@ func TestWorldLosesPower(t *testing.T) {
 		require.Equal(t, images, w.Machine("ncn-w003").Images())
 
 		require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOn))
-		_, err = preRebuild(t.Context(), worker, services.WithTimeout(30*time.Minute))
+		_, err = runPreRebuildChecks(t.Context(), worker, services.WithTimeout(30*time.Minute))
 		// Nexus is asked about first, and does not wait for the node: the one other worker that is up is enough.
 		require.NoError(t, err)
 	})
@@ -154,10 +154,10 @@ func TestWorldLosesPower(t *testing.T) {
 func TestWorldAfter(t *testing.T) {
 	had := services.Projections{Node: "ncn-w001", Had: true}
 	synctest.Test(t, func(t *testing.T) {
-		w, worker := worldWorker(t)
+		w, worker := newClusterWorker(t)
 		w.SetProjector("ncn-w001", "")
-		require.NoError(t, postRebuild(t.Context(), worker, had))
-		ok, why, err := services.Projected(t.Context(), w.CPS(), had)
+		require.NoError(t, runPostRebuildChecks(t.Context(), worker, had))
+		ok, why, err := services.CheckProjected(t.Context(), w.CPS(), had)
 		require.NoError(t, err)
 		require.True(t, ok, why)
 
@@ -168,7 +168,7 @@ func TestWorldAfter(t *testing.T) {
 			}
 		}
 		w.Kubernetes().ChangePod(speaker.Ref(), func(p *kube.Pod) { p.Conditions = workerReady("False") })
-		err = postRebuild(t.Context(), worker, had, services.WithTimeout(2*time.Minute))
+		err = runPostRebuildChecks(t.Context(), worker, had, services.WithTimeout(2*time.Minute))
 		var e *lifecycle.Error
 		require.ErrorAs(t, err, &e)
 		require.Equal(t, "key-pods", e.Step)
@@ -176,6 +176,6 @@ func TestWorldAfter(t *testing.T) {
 
 		w.LoseReply(fakes.CPSDeploy.On("ncn-w001"))
 		w.SetProjector("ncn-w001", "")
-		require.NoError(t, services.Project(t.Context(), w.CPS(), had), "looked, after the answer was lost")
+		require.NoError(t, services.RestoreProjector(t.Context(), w.CPS(), had), "looked, after the answer was lost")
 	})
 }
