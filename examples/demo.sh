@@ -71,6 +71,7 @@ follow() {
     else
       continue
     fi
+    [ "${#text}" -le 110 ] || text="${text:0:107}..."
     [ "$drawn" -eq 0 ] || printf '\033[%dF\033[J' "$drawn"
     [ -z "$text" ] || echo "$text" | show
     [ -n "$live" ] || continue
@@ -147,7 +148,8 @@ start_ncnctl "${upgrade[@]}" --confirm "lab:$nodes"
 await "$run" "$victim to be turned off" is_powering_off "$victim"
 { kill -9 "$run" && wait_ncnctl; } 2>/dev/null || true
 say "kill -9 ncnctl, while $victim is being turned off"
-logged ncnctl jobs | show
+logged ncnctl jobs >/dev/null
+echo "The job stays open in the journal." | show
 
 say "ncnctl continue $victim: a new process resumes the job from its journal"
 start_ncnctl continue "$victim"
