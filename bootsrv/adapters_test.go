@@ -24,7 +24,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 )
 
-// TestAdapters assembles a server of the real parts: Ignition's parser reads what is served, tar what was an rpm.
+// TestAdapters builds a server from the real adapters. Ignition's parser must accept the served config, and tar must read the converted rpm.
 func TestAdapters(t *testing.T) {
 	root := writeContentTree(t, map[string]string{
 		"kickstarts/node.butane.tmpl": "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /etc/hostname\n      contents:\n        inline: {{yaml .name}}\n",
@@ -84,7 +84,7 @@ func packRPM(t *testing.T) []byte {
 	return b.Bytes()
 }
 
-// readTarball returns what is not a directory: mode, and content or target.
+// readTarball returns the mode and the content or link target of each entry, except directories.
 func readTarball(t *testing.T, tarball string) map[string]string {
 	t.Helper()
 	z, err := gzip.NewReader(strings.NewReader(tarball))

@@ -23,8 +23,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// BenchmarkIgnition compares the config of a node, 8 KiB, with a handler that writes the same bytes and headers. Both get
-// turns of some milliseconds, so that what else the machine does hits both; "ratio" is the median of the turns' ratios.
+// BenchmarkIgnition compares serving a node's 8 KiB config with a baseline handler that writes the same bytes and headers. The two alternate every few milliseconds, so that other load affects both; "ratio" is the median ratio of these turns.
 func BenchmarkIgnition(b *testing.B) {
 	for _, nodes := range []int{1_000, 100_000} {
 		server, uids := newBenchServer(b, nodes)
@@ -101,8 +100,7 @@ func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	return s, names
 }
 
-// newBaselineHandler is a handler that writes what the server writes for these nodes, each its own bytes, and those of the first one
-// for others.
+// newBaselineHandler returns a handler that replays the server's answers for these nodes. Other requests get the first node's answer.
 func newBaselineHandler(b *testing.B, s http.Handler, uids []string) http.Handler {
 	bodies := map[string][]byte{}
 	var header http.Header

@@ -67,7 +67,7 @@ func TestNodeOf(t *testing.T) {
 		"and is not believed":        {from: stranger, header: h("SERIAL-NUMBER", "MT2115", "X-RHN-Provisioning-MAC-0", "eth0 52:54:00:12:34:56"), kind: lifecycle.Denied},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, err := bootsrv.NodeOf(t.Context(), newIdentityIndex(t), tc.trust, netip.MustParseAddr(tc.from), tc.header)
+			n, err := bootsrv.IdentifyNode(t.Context(), newIdentityIndex(t), tc.trust, netip.MustParseAddr(tc.from), tc.header)
 			require.Equal(t, tc.kind, lifecycle.KindOf(err), "%v", err)
 			for _, part := range tc.says {
 				require.ErrorContains(t, err, part)
@@ -79,19 +79,19 @@ func TestNodeOf(t *testing.T) {
 			}
 		})
 	}
-	_, err := bootsrv.NodeOf(t.Context(), newIdentityIndex(t), false, netip.MustParseAddr(stranger), h("SERIAL-NUMBER", "MT2115"))
+	_, err := bootsrv.IdentifyNode(t.Context(), newIdentityIndex(t), false, netip.MustParseAddr(stranger), h("SERIAL-NUMBER", "MT2115"))
 	require.NotContains(t, err.Error(), "leaf-1", "a stranger does not learn whose serial number it guessed")
 }
 
-// An address that no client can have finds nobody.
+// An invalid client address matches no node.
 func TestNodeOfWithoutAddress(t *testing.T) {
-	_, err := bootsrv.NodeOf(t.Context(), newIdentityIndex(t), false, netip.Addr{}, nil)
+	_, err := bootsrv.IdentifyNode(t.Context(), newIdentityIndex(t), false, netip.Addr{}, nil)
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
-// Nobody is let in, or turned away for good, while the nodes are not known.
+// Until the nodes are loaded, no client is accepted or permanently refused.
 func TestNodeOfBeforeTheFirstList(t *testing.T) {
-	_, err := bootsrv.NodeOf(t.Context(), &bootsrv.Index{}, true, netip.MustParseAddr("10.1.0.7"), http.Header{"Serial-Number": {"MT2115"}})
+	_, err := bootsrv.IdentifyNode(t.Context(), &bootsrv.Index{}, true, netip.MustParseAddr("10.1.0.7"), http.Header{"Serial-Number": {"MT2115"}})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
 
@@ -106,14 +106,14 @@ func (c *countingNodes) Find(ctx context.Context, kind bootsrv.KeyKind, key stri
 	return c.Nodes.Find(ctx, kind, key)
 }
 
-// A request full of identities is not looked up forever.
+// The number of lookups for one request is limited.
 func TestNodeOfIsBounded(t *testing.T) {
 	h := http.Header{}
 	for range 10_000 {
 		h.Add("SERIAL-NUMBER", "nobody")
 	}
 	c := &countingNodes{Nodes: newIdentityIndex(t)}
-	_, err := bootsrv.NodeOf(t.Context(), c, false, netip.MustParseAddr("10.1.0.7"), h)
+	_, err := bootsrv.IdentifyNode(t.Context(), c, false, netip.MustParseAddr("10.1.0.7"), h)
 	require.NoError(t, err)
 	require.LessOrEqual(t, c.finds, 20)
 }
@@ -125,7 +125,7 @@ func FuzzNodeOf(f *testing.F) {
 	x := newIdentityIndex(f)
 	f.Fuzz(func(t *testing.T, anaconda, serial, mac string, trust bool) {
 		h := http.Header{"X-Rhn-Provisioning-Mac-0": {anaconda}, "Serial-Number": {serial}, "Base-Mac-Address": {mac}}
-		n, err := bootsrv.NodeOf(t.Context(), x, trust, netip.MustParseAddr("10.1.0.7"), h)
+		n, err := bootsrv.IdentifyNode(t.Context(), x, trust, netip.MustParseAddr("10.1.0.7"), h)
 		switch lifecycle.KindOf(err) {
 		case "":
 			require.Equal(t, "ncn-w001", n.Name, "headers never make somebody else of a known address")
@@ -134,7 +134,7 @@ func FuzzNodeOf(f *testing.F) {
 		default:
 			t.Errorf("%v", err)
 		}
-		n, err = bootsrv.NodeOf(t.Context(), x, trust, netip.MustParseAddr("10.1.0.9"), h)
+		n, err = bootsrv.IdentifyNode(t.Context(), x, trust, netip.MustParseAddr("10.1.0.9"), h)
 		if !trust {
 			require.Error(t, err)
 			require.Nil(t, n)

@@ -25,7 +25,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// endpointCase is one request of the boot-time endpoints, with the least that its answer must have.
+// endpointCase is a request to an endpoint, with the minimum that its answer must contain.
 type endpointCase struct {
 	method string // GET
 	target string
@@ -44,7 +44,7 @@ const (
 	detects  = "install/client/installer?cpu=$cpu&os=$os&pkg=$pkg"
 )
 
-// endpointCases goes through the documented endpoints, their parameters, aliases and defaults. The one who asks is n1.
+// endpointCases covers the documented endpoints with their parameters, aliases and defaults. The client is n1.
 func endpointCases() []endpointCase {
 	const (
 		text  = "text/plain"
@@ -196,7 +196,7 @@ func downloadCases() []endpointCase {
 	return all
 }
 
-// countingConverter makes no tar, and counts.
+// countingConverter counts its calls, and writes no real tar.
 type countingConverter struct{ times atomic.Int32 }
 
 func (c *countingConverter) Convert(_ context.Context, rpm io.Reader, tarball io.Writer) error {
@@ -208,7 +208,7 @@ func (c *countingConverter) Convert(_ context.Context, rpm io.Reader, tarball io
 	return err
 }
 
-// TestConformance asks each exchange over a bare connection, with curl, and with curl over TLS. All give the same.
+// TestConformance sends each case over a raw connection, with curl, and with curl over TLS. All must get the same answer.
 func TestConformance(t *testing.T) {
 	root := writeContentTree(t, headFiles())
 	cfg := headConfig(t, root)
@@ -325,7 +325,7 @@ func requestWithCurl(t *testing.T, curl, ca, base string, e endpointCase) rawRes
 	return readResponse(t, bytes.NewReader(out), e.method == "HEAD")
 }
 
-// TestConformanceOff shows that what is not configured is not there.
+// TestConformanceOff checks that endpoints that are not configured answer 404.
 func TestConformanceOff(t *testing.T) {
 	for _, target := range []string{
 		"/kickstart/ks.cfg", "/ztp/script", "/ignition/bin", "/ignition/uid-1", "/install/head/cw-install", "/install/repo",
@@ -340,7 +340,7 @@ func TestConformanceOff(t *testing.T) {
 	require.Contains(t, a.body, `"success":false`)
 }
 
-// TestConformanceNodes asks from addresses that are other nodes, or nobody.
+// TestConformanceNodes sends requests from the addresses of other nodes, and from unknown addresses.
 func TestConformanceNodes(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
@@ -384,7 +384,7 @@ func TestConformanceRepo(t *testing.T) {
 	require.Equal(t, map[string]any{"name": "site", "baseurl": "https://repo.example/el9", "gpgcheck": float64(1)}, got.Data)
 }
 
-// TestConformanceTransfer asks for parts, and for what is known already, of every kind of content.
+// TestConformanceTransfer sends range and conditional requests for every kind of content.
 func TestConformanceTransfer(t *testing.T) {
 	l := startLiveServer(t, headConfig(t, writeContentTree(t, headFiles())))
 	for _, target := range []string{
@@ -417,7 +417,7 @@ func TestConformanceTransfer(t *testing.T) {
 	}
 }
 
-// TestConformanceBroken shows what a booting node is told when the operator made a mistake: to come back, and no more.
+// TestConformanceBroken checks that after an operator's mistake a booting node is told to retry, and gets no details.
 func TestConformanceBroken(t *testing.T) {
 	root := writeContentTree(t, map[string]string{
 		"kickstarts/torn.tmpl": "{{if}}", "kickstarts/secret.tmpl": "{{.attr.secret}}", "kickstarts/bad.ign": "{", "kickstarts/ztp.sh": "x",
@@ -450,7 +450,7 @@ func TestConformanceBroken(t *testing.T) {
 	}
 }
 
-// failingContent is on a file server that is away.
+// failingContent simulates an unreachable file server.
 type failingContent struct{}
 
 var errAway = lifecycle.Errorf(lifecycle.Denied, "open", "", "nfs7:/export: stale file handle")

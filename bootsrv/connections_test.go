@@ -118,7 +118,7 @@ func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 	})
 }
 
-// blockedWriter is a client that does not take its answer.
+// blockedWriter simulates a client that does not read its answer.
 type blockedWriter struct {
 	http.ResponseWriter
 	gate chan struct{}
@@ -126,8 +126,7 @@ type blockedWriter struct {
 
 func (h blockedWriter) Write(p []byte) (int, error) { <-h.gate; return len(p), nil }
 
-// A host that has a network of IPv6 for itself does not take the places of others. The nodes of a cluster, which may share
-// one, count one by one.
+// A host with its own IPv6 network cannot use up the slots of other clients. Known nodes, which may share a network, are counted separately.
 func TestOneNetworkIsOneClient(t *testing.T) {
 	for _, test := range []struct {
 		known bool

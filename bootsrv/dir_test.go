@@ -141,7 +141,7 @@ func TestDirFile(t *testing.T) {
 	require.IsType(t, (*os.File)(nil), f.Body)
 }
 
-// Half-written files that a kill left are swept when they are old; what was given its name by then is served.
+// Old temporary files of a killed process are removed. A file that was already linked to its name is served.
 func TestDirKeepLeftovers(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{
 		"clientpkgs/tar/.keep-old": "half", "clientpkgs/tar/.keep-young": "half", "clientpkgs/tar/.keep-linked": "whole",
@@ -173,7 +173,7 @@ func TestDirKeepLeftovers(t *testing.T) {
 	require.Equal(t, "-rw-r--r--", info.Mode().String())
 }
 
-// A context that ends stops the writing, whatever write makes of it.
+// A canceled context stops the writing, even if write ignores the error.
 func TestDirKeepCanceled(t *testing.T) {
 	dir := writeTempDir(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -189,7 +189,7 @@ func TestDirKeepCanceled(t *testing.T) {
 	require.Empty(t, list)
 }
 
-// A disk that fails leaves nothing, though write does not notice.
+// A disk error leaves no file, even if write does not notice the error.
 func TestDirKeepDiskFails(t *testing.T) {
 	dir := writeTempDir(t, nil)
 	err := bootsrv.NewDir(dir).Keep(t.Context(), "clientpkgs/tar/a", func(w io.Writer) error {
@@ -204,7 +204,7 @@ func TestDirKeepDiskFails(t *testing.T) {
 	require.Empty(t, list)
 }
 
-// File systems keep times in ticks: a file that was written right now could be written again within the same one.
+// File systems store timestamps in ticks: a file that was just written could be written again within the same tick.
 func TestDirUnsettled(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{"a": "a"})
 	d := bootsrv.NewDir(dir)

@@ -109,7 +109,7 @@ func TestDownloadConverts(t *testing.T) {
 	require.Equal(t, 404, sendRequest(t, none, "GET", "http://head/install/client/download/tar/tool", "").Code, "nothing converts")
 }
 
-// Many ask at once, some give up: one conversion, which goes on.
+// Concurrent requests share one conversion, which continues when some clients give up.
 func TestDownloadConvertsOnce(t *testing.T) {
 	c := &fakeConverter{gate: make(chan struct{})}
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"})), Converter: c})
@@ -184,7 +184,7 @@ func (m *memContent) Keep(_ context.Context, name string, write func(io.Writer) 
 	return nil
 }
 
-// An rpm that cannot be converted is not tried for each who asks, and not never again.
+// A failed conversion is not repeated for each request, but is retried after a delay.
 func TestDownloadConversionFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeConverter{err: lifecycle.Errorf(lifecycle.Invalid, "", "", "a hostile rpm")}
@@ -211,7 +211,7 @@ func (panickingConverter) Convert(context.Context, io.Reader, io.Writer) error {
 	return none.Keep(context.Background(), none.files["x"], nil)
 }
 
-// A converter that breaks takes neither the server with it, nor what it had written.
+// A panic of the converter does not end the server, and leaves no partial file.
 func TestDownloadConverterBreaks(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{"clientpkgs/rpm/tool-1-1.x86_64.rpm": "rpm"})
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir), Converter: panickingConverter{}})
@@ -223,7 +223,7 @@ func TestDownloadConverterBreaks(t *testing.T) {
 	require.Empty(t, left)
 }
 
-// So many conversions are under way at most; a client waits for so long at most; Close ends them.
+// Concurrent conversions and a client's wait are limited, and Close cancels running conversions.
 func TestDownloadConversionBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeConverter{gate: make(chan struct{})}

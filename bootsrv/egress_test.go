@@ -41,7 +41,7 @@ func TestEgressHosts(t *testing.T) {
 	}
 }
 
-// Every address is judged as what it is, however it is written.
+// An address is classified in the same way in every notation.
 func TestEgressAddresses(t *testing.T) {
 	named := []netip.Prefix{netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("fd00:1::/32"), netip.MustParsePrefix("0.0.0.0/0")}
 	for addr, want := range map[string]struct{ plain, named bool }{
@@ -60,8 +60,8 @@ func TestEgressAddresses(t *testing.T) {
 		"::1": {}, "fc00::1": {}, "fd00:ec2::254": {}, "fec0::1": {}, "64:ff9b:1::7f00:1": {}, "2001::1": {}, "2001:db8::1": {}, "100::1": {}, "3fff::1": {},
 	} {
 		a := netip.MustParseAddr(addr)
-		require.Equal(t, want.plain, bootsrv.Judge(bootsrv.Egress{}, a) == nil, "%s without names", addr)
-		err := bootsrv.Judge(bootsrv.Egress{Private: named}, a)
+		require.Equal(t, want.plain, bootsrv.CheckEgressAddr(bootsrv.Egress{}, a) == nil, "%s without names", addr)
+		err := bootsrv.CheckEgressAddr(bootsrv.Egress{Private: named}, a)
 		require.Equal(t, want.named, err == nil, "%s with names: %v", addr, err)
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Denied)
@@ -69,14 +69,14 @@ func TestEgressAddresses(t *testing.T) {
 	}
 }
 
-// fakeDNSServer answers each question for an IPv4 address with the next of its answers, the last one for ever.
+// fakeDNSServer answers each query for an IPv4 address with the next of its answers, and then repeats the last.
 type fakeDNSServer struct {
 	mu      sync.Mutex
 	answers []string
 	asked   int
 }
 
-// newResolver is one that asks the server over a connection in memory, which stands for TCP (RFC 1035 section 4.2.2).
+// newResolver returns a resolver that queries the server over an in-memory connection, framed like TCP (RFC 1035 section 4.2.2).
 func (n *fakeDNSServer) newResolver() *net.Resolver {
 	return &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
 		client, server := net.Pipe()
@@ -149,7 +149,7 @@ func startCountingListener(t *testing.T, addr string) (port string, accepted fun
 	return port, func() int { mu.Lock(); defer mu.Unlock(); return n }
 }
 
-// A name that had a good address when it was looked at may have another one when it is connected to.
+// A name may resolve to an allowed address when it is checked, and to another address when it is dialed.
 func TestEgressJudgesTheConnectedAddress(t *testing.T) {
 	port, accepted := startCountingListener(t, "127.0.0.1")
 	names := &fakeDNSServer{answers: []string{"127.0.0.2", "127.0.0.1"}}

@@ -9,18 +9,18 @@ import (
 	"os"
 )
 
-// Routed is what the router makes of a request.
-type Routed struct {
+// RouteResult is the router's result for a request.
+type RouteResult struct {
 	Endpoint         Endpoint
 	Name, Type, Arch string
 	Status           int
 }
 
-// Route routes one request; Status is 200 when it has an endpoint.
-func Route(hr *http.Request) Routed {
+// RouteRequest routes one request. Status is 200 if the request has an endpoint.
+func RouteRequest(hr *http.Request) RouteResult {
 	r := &request{Request: hr}
 	h, err := routeRequest(r)
-	got := Routed{Endpoint: r.endpoint, Name: r.name, Type: r.pkgType, Arch: r.pkgArch, Status: http.StatusOK}
+	got := RouteResult{Endpoint: r.endpoint, Name: r.name, Type: r.pkgType, Arch: r.pkgArch, Status: http.StatusOK}
 	if err != nil {
 		got.Status = httpStatusOf(err)
 	} else if h == nil {
@@ -29,29 +29,29 @@ func Route(hr *http.Request) Routed {
 	return got
 }
 
-// Printable, InSyntax and FileTag are what refusals and ETags are made with.
-func Printable(s string) string { return sanitizeLine(s) }
+// SanitizeLine, FormatErrorBody and FileETag expose the helpers for refusals and ETags.
+func SanitizeLine(s string) string { return sanitizeLine(s) }
 
-func InSyntax(e Endpoint, s string) (string, string) { return formatErrorBody(e, s) }
+func FormatErrorBody(e Endpoint, s string) (string, string) { return formatErrorBody(e, s) }
 
-func FileTag(version string) string { return fileETag(version) }
+func FileETag(version string) string { return fileETag(version) }
 
-// Known is the memory of valid contents.
-type Known struct{ k *digestSet }
+// DigestSet exposes digestSet.
+type DigestSet struct{ k *digestSet }
 
-// NewKnown returns one with room for size in each half.
-func NewKnown(size int) Known { return Known{&digestSet{size: size}} }
+// NewDigestSet returns a set with room for size digests in each half.
+func NewDigestSet(size int) DigestSet { return DigestSet{&digestSet{size: size}} }
 
-// Add remembers a digest.
-func (k Known) Add(d [32]byte) { k.k.add(d) }
+// Add adds a digest.
+func (k DigestSet) Add(d [32]byte) { k.k.add(d) }
 
-// Has reports whether it is remembered.
-func (k Known) Has(d [32]byte) bool { return k.k.contains(d) }
+// Has reports whether the set contains a digest.
+func (k DigestSet) Has(d [32]byte) bool { return k.k.contains(d) }
 
-// Len returns how many are.
-func (k Known) Len() int { return len(k.k.recent) + len(k.k.old) }
+// Len returns the number of digests.
+func (k DigestSet) Len() int { return len(k.k.recent) + len(k.k.old) }
 
-// BreakDisk makes what [Dir.Store] writes to fail from now on, as a disk does.
+// BreakDisk makes further writes to w, the writer of [Dir.Store], fail with a disk error.
 func BreakDisk(w io.Writer) error {
 	f, err := os.Open(os.DevNull) // for reading
 	if err == nil {
@@ -62,18 +62,18 @@ func BreakDisk(w io.Writer) error {
 
 // Internals that the tests of the endpoints need.
 var (
-	PublicRepository  = redactRepoConfig
-	ParseGuess        = parsePassword
+	RedactRepoConfig  = redactRepoConfig
+	ParsePassword     = parsePassword
 	RememberedGuesses = func(s *Server) int { return s.guesses.TrackedClients() }
 )
 
-// NodeOf is what the server asks when it does not know who asks.
-func NodeOf(ctx context.Context, nodes Nodes, trustHeaders bool, from netip.Addr, h http.Header) (*Node, error) {
+// IdentifyNode returns the node that a request comes from.
+func IdentifyNode(ctx context.Context, nodes Nodes, trustHeaders bool, from netip.Addr, h http.Header) (*Node, error) {
 	return clientIdentity{nodes: nodes, trustHeaders: trustHeaders}.identifyNode(ctx, from, h)
 }
 
-// RemoteGet returns the method get of a new cache of remote configs, with what it serves taken apart.
-func RemoteGet(sources map[string]Source, l Limits) func(ctx context.Context, url string) (name string, data []byte, note string, err error) {
+// NewRemoteGetter returns the get method of a new cache of remote configs, with the file's name and data as separate results.
+func NewRemoteGetter(sources map[string]Source, l Limits) func(ctx context.Context, url string) (name string, data []byte, note string, err error) {
 	c := newRemoteCache(sources, l.withDefaults(), func(*cachedFile) error { return nil }, slog.New(slog.DiscardHandler))
 	return func(ctx context.Context, url string) (string, []byte, string, error) {
 		f, note, err := c.get(ctx, url)
@@ -84,8 +84,8 @@ func RemoteGet(sources map[string]Source, l Limits) func(ctx context.Context, ur
 	}
 }
 
-// RemoteFetches is how many fetches are under way at once.
-const RemoteFetches = maxRemoteFetches
+// MaxRemoteFetches is the limit of concurrent fetches.
+const MaxRemoteFetches = maxRemoteFetches
 
-// Judge decides on an address that a connection is made to.
-func Judge(e Egress, a netip.Addr) error { return e.checkAddr(a) }
+// CheckEgressAddr returns an error unless e allows connections to a.
+func CheckEgressAddr(e Egress, a netip.Addr) error { return e.checkAddr(a) }

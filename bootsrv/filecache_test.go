@@ -91,7 +91,7 @@ func TestFilesThatAreBeingWrittenAreNotServed(t *testing.T) {
 	})
 }
 
-// A new file is not served before it has been left alone for a second: half of it may be there.
+// A new file is served only after a second without changes, because it may be incomplete.
 func TestFilesThatAreBeingCopiedAreNotServed(t *testing.T) {
 	for name, path := range map[string]string{
 		"kickstarts/new.ks": "/kickstart/new.ks", "clientpkgs/rpm/new.rpm": "/install/client/download/rpm/new.rpm",
@@ -150,7 +150,7 @@ func TestFilesInMemoryOutliveTheirStore(t *testing.T) {
 	})
 }
 
-// A template that was edited into a broken one refuses every node, and not one in a second.
+// After an edit breaks a template, every request is refused, not only the one per second that reloads the file.
 func TestBrokenTemplate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, nil)
@@ -167,7 +167,7 @@ func TestBrokenTemplate(t *testing.T) {
 	})
 }
 
-// A content directory that is away is a store that fails: no file is known to be missing.
+// A missing content directory is a failure of the store, not a 404.
 func TestRootGone(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a"})
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir)})
@@ -178,7 +178,7 @@ func TestRootGone(t *testing.T) {
 	require.Equal(t, 503, sendRequest(t, s, http.MethodGet, "http://head/kickstart/b.ks", "").Code, "404 ends a boot")
 }
 
-// truncatingContent are files that end early when they are read: of a disk that fails, or cut while they are read.
+// truncatingContent has files that end early, as if the disk failed or the file was truncated during the read.
 type truncatingContent struct {
 	*memFiles
 	on bool
@@ -192,7 +192,7 @@ func (f *truncatingContent) Open(ctx context.Context, name string) (*bootsrv.Fil
 	return open, err
 }
 
-// A file that cannot be read to its end does not take the place of the one in memory.
+// An incompletely read file does not replace the cached one.
 func TestCutFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := &truncatingContent{memFiles: coreFiles()}
@@ -208,7 +208,7 @@ func TestCutFile(t *testing.T) {
 	})
 }
 
-// slowOpenContent holds the opening of large files.
+// slowOpenContent blocks the opening of large files.
 type slowOpenContent struct {
 	*memFiles
 	gate chan struct{}
@@ -258,7 +258,7 @@ func (f *hangingContent) Open(ctx context.Context, name string) (*bootsrv.File, 
 	return f.memFiles.Open(ctx, name)
 }
 
-// A disk that hangs does not stop nodes from booting with what is in memory.
+// Nodes still boot from cached files while the disk hangs.
 func TestHungDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := &hangingContent{memFiles: coreFiles(), hang: make(chan struct{})}
@@ -304,7 +304,7 @@ func (f *panickingContent) Open(ctx context.Context, name string) (*bootsrv.File
 	return f.memFiles.Open(ctx, name)
 }
 
-// A store that panics while a file in memory is compared does not end the server; the log says why.
+// A panic of the store while a cached file is checked is logged, and does not end the server.
 func TestStorePanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

@@ -29,7 +29,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// memFiles is a Content in memory that counts what is opened and can fail.
+// memFiles is a Content in memory that counts calls of Open, and can fail.
 type memFiles struct {
 	mu    sync.Mutex
 	files map[string]memFile
@@ -108,7 +108,7 @@ func (b *memBody) Close() error {
 	return nil
 }
 
-// stubCompiler is a Compiler that takes everything but what says "bad", and translates what is Butane.
+// stubCompiler accepts all configs except those that contain "bad", and translates Butane files.
 type stubCompiler struct{ calls atomic.Int64 }
 
 func (c *stubCompiler) Compile(name string, data []byte) ([]byte, error) {
@@ -163,7 +163,7 @@ func headFiles() map[string]string {
 	}
 }
 
-// headNodes are the nodes that it knows. The first one is at the address from which tests ask.
+// headNodes returns the nodes of a head node. The first has the address from which the tests send requests.
 func headNodes() []bootsrv.Node {
 	return []bootsrv.Node{
 		{
@@ -180,7 +180,7 @@ func headNodes() []bootsrv.Node {
 	}
 }
 
-// jsonCompiler is a Compiler that takes what is JSON.
+// jsonCompiler is a Compiler that accepts any valid JSON.
 type jsonCompiler struct{}
 
 func (jsonCompiler) Compile(name string, data []byte) ([]byte, error) {
@@ -228,7 +228,7 @@ func startLiveServer(tb testing.TB, cfg bootsrv.Config) *liveServer {
 	return &liveServer{s, l.Addr().String(), secure}
 }
 
-// requireNoGoroutines is patient, because net/http lingers for half a second on a connection that it closes early.
+// requireNoGoroutines retries, because net/http lingers for half a second on a connection that it closes early.
 func requireNoGoroutines(tb testing.TB, others goleak.Option) {
 	tb.Helper()
 	err := goleak.Find(others)
@@ -353,7 +353,7 @@ func newCoreServer(tb testing.TB, change func(*bootsrv.Config)) *coreServer {
 	return c
 }
 
-// get asks as the client at addr; header are names and values in turn.
+// get sends a request from the client at addr. header has alternating names and values.
 func (c *coreServer) get(addr, target string, header ...string) *httptest.ResponseRecorder {
 	return c.sendRequest("GET", addr, target, header...)
 }

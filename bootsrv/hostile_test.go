@@ -29,7 +29,7 @@ import (
 // canaryText is in files that must never be served, and in no others.
 const canaryText = "CANARY-7f3a9c"
 
-// writeHostileTree is a head node's files, in which somebody has put ways out, beside a directory with the canary.
+// writeHostileTree writes a head node's files with links out of the directory, next to a directory with the canary.
 func writeHostileTree(tb testing.TB) (root string) {
 	tb.Helper()
 	root = writeContentTree(tb, headFiles())
@@ -88,7 +88,7 @@ func pathTraversalNames() []string {
 	return names
 }
 
-// requestTargetsFor are the places in a request where a name can stand.
+// requestTargetsFor returns a request target for each position where a name can occur.
 func requestTargetsFor(name string) []string {
 	query := strings.NewReplacer("#", "%23", "&", "%26", " ", "%20").Replace(name)
 	return []string{
@@ -103,8 +103,7 @@ func requestTargetsFor(name string) []string {
 	}
 }
 
-// TestHostilePaths asks for every way out at every place. Nothing but 200 for what is harmless and refusals come back, at
-// once, and never the canary.
+// TestHostilePaths tries every traversal in every position. Each request gets a prompt refusal or a harmless file, never the canary.
 func TestHostilePaths(t *testing.T) {
 	l := startLiveServer(t, headConfig(t, writeHostileTree(t)))
 	conn := &keepAliveClient{addr: l.addr}
@@ -174,7 +173,7 @@ func requireHarmless(tb testing.TB, target string, a rawResponse) {
 	}
 }
 
-// TestHostileAttributes serves nodes whose attributes lead out.
+// TestHostileAttributes serves nodes whose attributes contain path traversals.
 func TestHostileAttributes(t *testing.T) {
 	root := writeHostileTree(t)
 	for _, name := range append(pathTraversalNames(), filepath.Join(root, "canary.txt"), "file://"+filepath.Join(root, "canary.txt"),
@@ -234,7 +233,7 @@ func callHandler(tb testing.TB, h http.Handler, target string, header ...string)
 	return rawResponse{status: w.status, header: w.header, body: w.body.String()}
 }
 
-// minimalRecorder is the least of an http.ResponseWriter.
+// minimalRecorder is a minimal http.ResponseWriter.
 type minimalRecorder struct {
 	header http.Header
 	status int
@@ -254,7 +253,7 @@ func (r *minimalRecorder) Write(p []byte) (int, error) {
 	return r.body.Write(p)
 }
 
-// TestHostileValues renders attributes that want to be more than a value.
+// TestHostileValues renders attributes that attempt an injection.
 func TestHostileValues(t *testing.T) {
 	evil := []string{
 		"$(pwned)", "`pwned`", "';pwned;'", "\";pwned;\"", "a b", "a\npwned", "a\r\npwned", "a; pwned", "a\x00b", "{{.attr.secret}}", "{{sh .name}}",
@@ -307,7 +306,7 @@ func requireNoCommand(tb testing.TB, script, command string) {
 	})
 }
 
-// TestHostileHeaders sends headers that want to get into scripts, other headers, or to be somebody else.
+// TestHostileHeaders sends headers that attempt script injection, header injection or impersonation.
 func TestHostileHeaders(t *testing.T) {
 	cfg := headConfig(t, writeHostileTree(t))
 	l := startLiveServer(t, cfg)
@@ -354,7 +353,7 @@ func TestHostileHeaders(t *testing.T) {
 	require.Equal(t, "#", a.body[:1], "a refusal is a comment")
 }
 
-// TestHostileRequests sends what is no request, or far too much of one.
+// TestHostileRequests sends malformed and oversized requests.
 func TestHostileRequests(t *testing.T) {
 	cfg := headConfig(t, writeHostileTree(t))
 	var checked atomic.Int32
@@ -409,7 +408,7 @@ func TestHostileRequests(t *testing.T) {
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status, "the server lives")
 }
 
-// TestHostileBody sends a body without end: the server answers after the little that it wants to read.
+// TestHostileBody sends an endless body. The server answers after reading a limited part.
 func TestHostileBody(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return false, nil }
@@ -432,7 +431,7 @@ func TestHostileBody(t *testing.T) {
 	}
 }
 
-// TestHostileSlowHeaders opens connections that never finish their request: they hold no place.
+// TestHostileSlowHeaders opens connections that never finish their request. They must not occupy a slot.
 func TestHostileSlowHeaders(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Limits.Concurrent, cfg.Limits.PerClient = 4, 4
@@ -447,7 +446,7 @@ func TestHostileSlowHeaders(t *testing.T) {
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
 }
 
-// TestHostileSlowBody sends the password one byte at a time. The server gives up, and has a place for others meanwhile.
+// TestHostileSlowBody sends the password one byte at a time. The server times out, and serves other clients meanwhile.
 func TestHostileSlowBody(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return true, nil }
@@ -465,8 +464,7 @@ func TestHostileSlowBody(t *testing.T) {
 	require.NotContains(t, a.body, `"success":true`)
 }
 
-// TestHostileUnsentBody announces bodies that never come, with requests that have none. Who does so holds no place, and is
-// answered like everybody.
+// TestHostileUnsentBody announces a body that is never sent. Such a request occupies no slot, and is answered normally.
 func TestHostileUnsentBody(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Limits.Concurrent, cfg.Limits.Transfers, cfg.Limits.PerClient = 4, 4, 32
@@ -486,8 +484,7 @@ func TestHostileUnsentBody(t *testing.T) {
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
 }
 
-// TestHostileSlowReaders asks for a large file and does not take it, as often as there are places. Others are told to
-// come back, small files are served, and the places are free again when the slow ones ran out of time.
+// TestHostileSlowReaders fills all transfer slots with clients that do not read. Other clients are told to retry, small files are still served, and the slots are freed when the slow clients time out.
 func TestHostileSlowReaders(t *testing.T) {
 	root := writeContentTree(t, headFiles())
 	large, err := os.Create(filepath.Join(root, "clientpkgs/rpm/large.rpm"))
@@ -514,7 +511,7 @@ func TestHostileSlowReaders(t *testing.T) {
 	require.Eventually(t, func() bool { return l.get(t, target, "Range: bytes=0-9").status == 206 }, 20*time.Second, 100*time.Millisecond)
 }
 
-// TestHostileClientLimit lets one address take all that it may: another address is still served.
+// TestHostileClientLimit lets one address reach its limit. Another address is still served.
 func TestHostileClientLimit(t *testing.T) {
 	root := writeContentTree(t, headFiles())
 	require.NoError(t, os.Truncate(filepath.Join(root, "clientpkgs/rpm/tool.rpm"), 256<<20))
@@ -536,7 +533,7 @@ func TestHostileClientLimit(t *testing.T) {
 	require.Equal(t, 206, l.get(t, target, "X-Forwarded-For: 10.0.0.2", "Range: bytes=0-9").status)
 }
 
-// TestHostileGuessing guesses the password from one address, from many, and from many that are invented.
+// TestHostileGuessing guesses the password from one address, from many addresses, and from forged addresses.
 func TestHostileGuessing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("sends thousands of requests")
@@ -589,7 +586,7 @@ func TestHostileGuessing(t *testing.T) {
 	}
 }
 
-// newHostileServer serves the tree with the ways out, with all that can be configured.
+// newHostileServer serves the hostile tree with all endpoints enabled.
 func newHostileServer(tb testing.TB) *bootsrv.Server {
 	tb.Helper()
 	cfg := headConfig(tb, writeHostileTree(tb))
@@ -660,7 +657,7 @@ func FuzzHeaders(f *testing.F) {
 	})
 }
 
-// requireAnswer is requireHarmless with what only odd methods and conditions bring.
+// requireAnswer is like requireHarmless, but also allows the answers to unusual methods and conditional requests.
 func requireAnswer(tb testing.TB, target string, a rawResponse) {
 	tb.Helper()
 	switch a.status {

@@ -27,7 +27,7 @@ func TestIndexConformance(t *testing.T) {
 	})
 }
 
-// recordingTB records what the suite says, so that the suite itself is seen to fail.
+// recordingTB records failures, so that a test can check that the suite fails.
 type recordingTB struct {
 	bootsrvtest.TB
 	mu   sync.Mutex
@@ -40,7 +40,7 @@ func (c *recordingTB) Errorf(format string, args ...any) {
 	c.said = append(c.said, fmt.Sprintf(format, args...))
 }
 
-// The suite notices an implementation that knows something else than it was given.
+// The suite detects an implementation that returns other nodes than it was given.
 func TestSuiteFails(t *testing.T) {
 	for name, spoil := range map[string]func([]bootsrv.Node) []bootsrv.Node{
 		"a node missing":       func(n []bootsrv.Node) []bootsrv.Node { return n[:len(n)-1] },

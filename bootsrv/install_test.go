@@ -99,7 +99,7 @@ func TestRepo(t *testing.T) {
 func FuzzRepo(f *testing.F) {
 	f.Add([]byte(`{"a":[{"b":"https://u:p@h/"}],"token":1}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		out, _, err := bootsrv.PublicRepository(data)
+		out, _, err := bootsrv.RedactRepoConfig(data)
 		if err == nil && !json.Valid(out) {
 			t.Errorf("%q gives %q", data, out)
 		}
@@ -108,7 +108,7 @@ func FuzzRepo(f *testing.F) {
 
 // Settings whose names mean a password are not shown.
 func TestRepositoryPass(t *testing.T) {
-	out, _, err := bootsrv.PublicRepository([]byte(`{"user":"cw","pass":"hunter2","admin_pass":"hunter2",
+	out, _, err := bootsrv.RedactRepoConfig([]byte(`{"user":"cw","pass":"hunter2","admin_pass":"hunter2",
 		"file":"[cw]\nbaseurl=https://repo/el9?user=u&pass=hunter2\nproxy_pass = hunter2\nadmin_pass=hunter2\n"}`))
 	require.NoError(t, err)
 	require.NotContains(t, string(out), "hunter2")

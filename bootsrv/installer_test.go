@@ -22,13 +22,13 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/installer"
 )
 
-// shellSandbox is a directory with the only commands that a script finds, and a root that it installs.
+// shellSandbox has a directory with the only commands that a script can find, and a root directory to install into.
 type shellSandbox struct {
 	bin, root, log string
 	shell          string
 }
 
-// newShellSandbox makes one with the ordinary tools of the machine and stubs that write down how they are called.
+// newShellSandbox returns a sandbox with the machine's ordinary tools, and stubs that log their calls.
 func newShellSandbox(t *testing.T, release string, stubs ...string) *shellSandbox {
 	t.Helper()
 	dir := t.TempDir()
@@ -250,7 +250,7 @@ func TestInstallerFails(t *testing.T) {
 	}
 }
 
-// A script that did not arrive whole does nothing.
+// A truncated script does nothing.
 func TestInstallerCut(t *testing.T) {
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t)))})
 	web := httptest.NewServer(s)
@@ -265,7 +265,7 @@ func TestInstallerCut(t *testing.T) {
 	}
 }
 
-// A server that is busy is asked again; one that refuses is not.
+// The installer retries a busy server, but not a refusal.
 func TestInstallerRetries(t *testing.T) {
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t)))})
 	for _, fetcher := range []string{"curl", "wget"} {
@@ -332,7 +332,7 @@ func TestInstallerMatch(t *testing.T) {
 	require.ErrorIs(t, bad.Warm(t.Context()), lifecycle.Invalid)
 }
 
-// Values are words of the script, whatever they hold.
+// Any value is quoted as one word of the script.
 func TestInstallerQuotes(t *testing.T) {
 	for _, value := range []string{"", "$(touch /tmp/x)", "'; reboot; '", "a\nreboot", "`x`", "\\", "$HOME"} {
 		out, err := newShellSandbox(t, "").runScript(t, string(installer.BuildScript("printf %s \"$v\"", "v", value)))

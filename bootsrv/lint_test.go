@@ -89,7 +89,7 @@ func newLintContent(t *testing.T) bootsrv.Content {
 	}))
 }
 
-// warningCompiler finds something odd in every config that it takes.
+// warningCompiler reports a warning for every valid config.
 type warningCompiler struct{ jsonCompiler }
 
 func (warningCompiler) Report(name string, _ []byte) ([]string, error) {

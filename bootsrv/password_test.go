@@ -62,7 +62,7 @@ func TestPassword(t *testing.T) {
 	require.Equal(t, 405, w.Code)
 }
 
-// A check that fails is no answer, and lets nobody in; nothing of the password gets anywhere.
+// A failing check accepts no password, and the password is not leaked.
 func TestPasswordFails(t *testing.T) {
 	var log bytes.Buffer
 	var told []bootsrv.Fetch
@@ -160,7 +160,7 @@ func TestPasswordLockout(t *testing.T) {
 	})
 }
 
-// From however many addresses: so many guesses a minute, and no more memory than they take.
+// The total rate of guesses and its memory are limited for any number of addresses.
 func TestPasswordRateOfAll(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := bootsrv.New(bootsrv.Config{Password: isOpenSesame, Limits: bootsrv.Limits{PasswordRate: 2, PasswordAll: 30}})
@@ -183,7 +183,7 @@ func FuzzPassword(f *testing.F) {
 	f.Add([]byte(`{"admin_pass":"\ud800"}`))
 	f.Add([]byte(`{"admin_pass":"a"}{`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		guess, ok := bootsrv.ParseGuess(body)
+		guess, ok := bootsrv.ParsePassword(body)
 		if ok && (guess.IsZero() || !bytes.Contains(body, []byte("admin_pass")) && !bytes.Contains(body, []byte(`\u`))) {
 			t.Errorf("%q", body)
 		}

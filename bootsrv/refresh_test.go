@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// After a failure it comes back sooner, and then calms down.
+// After a failure, Refresh retries early and then backs off.
 func TestRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -42,7 +42,7 @@ func TestRefresh(t *testing.T) {
 	})
 }
 
-// A load that hangs is given up; one that is stopped with the rest is no failure.
+// A hanging load times out. A load that is canceled with ctx is not reported as a failure.
 func TestRefreshDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reports []error

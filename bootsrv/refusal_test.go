@@ -43,22 +43,22 @@ func TestRefusalsTellClientsNothingOfTheInside(t *testing.T) {
 
 func TestRefusalsInTheClientsOwnSyntax(t *testing.T) {
 	hostile := "it's\x00 $(reboot)\r\nreboot\x1b[2J\u202e `x` \\ \"q\" é\xff"
-	reason := bootsrv.Printable(hostile)
+	reason := bootsrv.SanitizeLine(hostile)
 	require.Equal(t, "it's $(reboot) reboot [2J `x` \\ \"q\" é", reason)
 	for _, e := range []bootsrv.Endpoint{bootsrv.Kickstart, bootsrv.ZTP} {
-		_, text := bootsrv.InSyntax(e, reason)
+		_, text := bootsrv.FormatErrorBody(e, reason)
 		require.Equal(t, "# "+reason+"\n", text)
 	}
 	for _, e := range []bootsrv.Endpoint{bootsrv.InstallHead, bootsrv.Installer} {
-		_, text := bootsrv.InSyntax(e, reason)
+		_, text := bootsrv.FormatErrorBody(e, reason)
 		require.Equal(t, "#!/bin/sh\nprintf '%s\\n' '"+strings.ReplaceAll(reason, "'", `'\''`)+"' >&2\nexit 1\n", text)
 	}
 	for _, e := range []bootsrv.Endpoint{bootsrv.Password, bootsrv.Repo} {
-		media, text := bootsrv.InSyntax(e, reason)
+		media, text := bootsrv.FormatErrorBody(e, reason)
 		require.Equal(t, "application/json", media)
 		require.JSONEq(t, `{"success":false,"message":"it's $(reboot) reboot [2J `+"`x`"+` \\ \"q\" é"}`, text)
 	}
-	_, text := bootsrv.InSyntax(bootsrv.Download, reason)
+	_, text := bootsrv.FormatErrorBody(bootsrv.Download, reason)
 	require.Equal(t, reason+"\n", text)
-	require.Less(t, len(bootsrv.Printable(strings.Repeat("é", 4000))), 600)
+	require.Less(t, len(bootsrv.SanitizeLine(strings.Repeat("é", 4000))), 600)
 }

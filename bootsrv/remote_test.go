@@ -27,7 +27,7 @@ func (f sourceFunc) Fetch(ctx context.Context, url string, limit int64) (string,
 	return f(ctx, url, limit)
 }
 
-// scriptedSource is a source that answers what it is told to, and counts.
+// scriptedSource returns a preset answer, and counts its calls.
 type scriptedSource struct {
 	mu    sync.Mutex
 	data  string
@@ -72,7 +72,7 @@ func (s *scriptedSource) Fetch(ctx context.Context, url string, _ int64) (string
 type remoteGetter func(ctx context.Context, url string) (string, []byte, string, error)
 
 func newRemoteGetter(s bootsrv.Source, l bootsrv.Limits) remoteGetter {
-	return bootsrv.RemoteGet(map[string]bootsrv.Source{"https": s}, l)
+	return bootsrv.NewRemoteGetter(map[string]bootsrv.Source{"https": s}, l)
 }
 
 const remoteURL = "https://configs.test/node.ign"
@@ -183,13 +183,13 @@ func TestRemoteServesTheOldOneWhenItsSourceFails(t *testing.T) {
 	}
 }
 
-// A source that hangs keeps no node from what is in memory, however many configs wait for their turn to be fetched.
+// Cached configs are served while the source hangs, however many fetches are queued.
 func TestRemoteServesTheOldOnesWhileItsSourceHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: "one"}
 		get := newRemoteGetter(s, bootsrv.Limits{})
 		url := func(i int) string { return fmt.Sprintf("%s?%d", remoteURL, i) }
-		const nodes = 10 * bootsrv.RemoteFetches
+		const nodes = 10 * bootsrv.MaxRemoteFetches
 		for i := range nodes {
 			get.requireServed(t, url(i), "one")
 		}
@@ -270,7 +270,7 @@ func TestRemoteLimits(t *testing.T) {
 	})
 }
 
-// Not more than a few fetches are under way, and nobody waits for ever for a turn.
+// Concurrent fetches are limited, and so is the wait for a slot.
 func TestRemoteStormIsNotPassedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{takes: time.Hour}
@@ -291,7 +291,7 @@ func TestRemoteStormIsNotPassedOn(t *testing.T) {
 		time.Sleep(time.Hour) // what waits for its turn gets it
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		require.Equal(t, bootsrv.RemoteFetches, s.most)
+		require.Equal(t, bootsrv.MaxRemoteFetches, s.most)
 	})
 }
 
@@ -372,7 +372,7 @@ func TestRemoteKinds(t *testing.T) {
 	}
 }
 
-// A source that breaks does not end the server.
+// A panic of a source does not end the server.
 func TestRemoteSourceThatBreaks(t *testing.T) {
 	get := newRemoteGetter(sourceFunc(func(context.Context, string, int64) (string, []byte, error) {
 		var none *scriptedSource

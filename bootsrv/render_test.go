@@ -15,7 +15,7 @@ func TestBaseIPv6(t *testing.T) {
 }
 
 func TestKnownForgetsTheOlderHalf(t *testing.T) {
-	k := bootsrv.NewKnown(10)
+	k := bootsrv.NewDigestSet(10)
 	digest := func(i int) [32]byte { return [32]byte{byte(i), byte(i >> 8)} }
 	for i := range 1_000 {
 		k.Add(digest(i))

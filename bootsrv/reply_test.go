@@ -74,7 +74,7 @@ func bodyAfterHead(status int, body string) string {
 	return ""
 }
 
-// fileWriter is a ResponseWriter that takes files as net/http's does, and looks what it gets.
+// fileWriter is a ResponseWriter with ReadFrom, like that of net/http, that inspects the reader it gets.
 type fileWriter struct {
 	*httptest.ResponseRecorder
 	files, other int
@@ -137,7 +137,7 @@ func TestSlowReadersAreCutOff(t *testing.T) {
 	}
 }
 
-// A connection may serve other handlers next, whose answers are their own matter.
+// The deadline is cleared after a request, because the connection may serve other handlers next.
 func TestDeadlinesDoNotOutliveTheRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, nil)
@@ -169,8 +169,8 @@ func TestDeadlinesDoNotOutliveTheRequest(t *testing.T) {
 }
 
 func TestFileTag(t *testing.T) {
-	require.Equal(t, `"1-2-3"`, bootsrv.FileTag("1-2-3"))
+	require.Equal(t, `"1-2-3"`, bootsrv.FileETag("1-2-3"))
 	for _, version := range []string{`a"b`, "a b", "a\nb", "é"} {
-		require.Regexp(t, `^"[0-9a-f]{64}"$`, bootsrv.FileTag(version))
+		require.Regexp(t, `^"[0-9a-f]{64}"$`, bootsrv.FileETag(version))
 	}
 }

@@ -14,14 +14,14 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-func routeTestRequest(tb testing.TB, method, target string) bootsrv.Routed {
+func routeTestRequest(tb testing.TB, method, target string) bootsrv.RouteResult {
 	u, err := url.ParseRequestURI(target)
 	require.NoError(tb, err)
-	return bootsrv.Route(&http.Request{Method: method, URL: u})
+	return bootsrv.RouteRequest(&http.Request{Method: method, URL: u})
 }
 
 func TestRoute(t *testing.T) {
-	type want = bootsrv.Routed
+	type want = bootsrv.RouteResult
 	ok := func(e bootsrv.Endpoint, name string) want { return want{Endpoint: e, Name: name, Status: 200} }
 	pkg := func(typ, arch, name string) want {
 		return want{Endpoint: bootsrv.Download, Type: typ, Arch: arch, Name: name, Status: 200}
@@ -78,7 +78,7 @@ func TestRouteRefusesWhatIsNoPlainName(t *testing.T) {
 				u, err = url.ParseRequestURI(target)
 				require.NoError(t, err)
 			}
-			require.Equal(t, 404, bootsrv.Route(&http.Request{Method: http.MethodGet, URL: u}).Status)
+			require.Equal(t, 404, bootsrv.RouteRequest(&http.Request{Method: http.MethodGet, URL: u}).Status)
 		})
 	}
 }
@@ -102,7 +102,7 @@ func FuzzPlainNames(f *testing.F) {
 		if err != nil {
 			return
 		}
-		got := bootsrv.Route(&http.Request{Method: method, URL: u})
+		got := bootsrv.RouteRequest(&http.Request{Method: method, URL: u})
 		switch got.Status {
 		case 200, 404, 405:
 		default:

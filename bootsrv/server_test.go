@@ -79,7 +79,7 @@ func TestConfigThatCannotBe(t *testing.T) {
 	}
 }
 
-// A body that is announced and does not come holds neither the answer nor the connection.
+// An announced body that is never sent blocks neither the answer nor the connection.
 func TestUnsentBodiesHoldNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, nil)
@@ -152,7 +152,7 @@ func TestOverload(t *testing.T) {
 	})
 }
 
-// blockingWriter is a client that does not take what it asked for.
+// blockingWriter simulates a client that does not read its answer.
 type blockingWriter struct {
 	*httptest.ResponseRecorder
 	hold chan struct{}
@@ -163,7 +163,7 @@ func (w *blockingWriter) Write(p []byte) (int, error) {
 	return w.ResponseRecorder.Write(p)
 }
 
-// A text that is too large for memory takes a place among the transfers, and leaves that of the small ones.
+// A text that is too large for the cache takes a transfer slot, and frees its slot for small bodies.
 func TestLargeTextsAreTransfers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Limits = bootsrv.Limits{Concurrent: 1, Transfers: 1} })

@@ -55,8 +55,7 @@ func stormTargets(i int) [][2]string {
 	}
 }
 
-// stormNode is a node that boots: it asks as Ignition does, which tries again at a 5xx after 200 ms, then twice as long
-// each time up to 5 s, and gives up at any other refusal.
+// stormNode simulates a booting node. Like Ignition, it retries a 5xx after 200 ms, doubling up to 5 s, and gives up at any other refusal.
 type stormNode struct {
 	number int
 	dial   func() (net.Conn, error)
@@ -149,8 +148,7 @@ func runBootStorm(tb testing.TB, dial func() (net.Conn, error), spread time.Dura
 	return asked.Load()
 }
 
-// TestStorm boots 5,000 nodes over loopback, which begin within one second, each with five requests. None is even told to
-// come back; how long that took is told, and not judged.
+// TestStorm boots 5,000 nodes over loopback, which start within one second and send five requests each. No node is told to retry. The duration is logged, but not asserted.
 func TestStorm(t *testing.T) {
 	if testing.Short() {
 		t.Skip("boots thousands of nodes")
@@ -170,7 +168,7 @@ func TestStorm(t *testing.T) {
 	t.Logf("%d nodes booted within %v", stormNodes, time.Since(began).Round(time.Millisecond))
 }
 
-// slowGate takes its time over each node, so that places are taken while no time passes for the rest.
+// slowGate delays each request, so that slots stay occupied.
 type slowGate struct {
 	takes     time.Duration
 	now, most atomic.Int64
@@ -185,7 +183,7 @@ func (g *slowGate) Admit(context.Context, *bootsrv.Node, netip.Addr, string) (st
 	return "", nil
 }
 
-// TestStormCapped boots the same nodes through 64 places. Most are told to come back, again and again; all boot in the end.
+// TestStormCapped boots the same nodes with only 64 slots. Most must retry repeatedly, and all boot in the end.
 func TestStormCapped(t *testing.T) {
 	if testing.Short() {
 		t.Skip("boots thousands of nodes")

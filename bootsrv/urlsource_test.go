@@ -82,7 +82,7 @@ func TestURLSource(t *testing.T) {
 	goleak.VerifyNone(t, goleak.IgnoreCurrent())
 }
 
-// Copy writes what the server has stored, also where the server calls a packed file an encoding of another.
+// Copy writes the stored bytes, even if the server declares a compressed file as a content encoding.
 func TestURLSourceCopy(t *testing.T) {
 	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
@@ -143,7 +143,7 @@ func TestURLSourceRefusesURLs(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, err)
 }
 
-// The list of hosts lets a name through; where it leads does not.
+// An allowed host name is still denied if its address is not allowed.
 func TestURLSourceRefusesAddresses(t *testing.T) {
 	s := newConfigServer(t, func(http.ResponseWriter, *http.Request) { t.Error("it was asked") })
 	s.cfg.Egress.Private = nil
@@ -235,7 +235,7 @@ func TestURLSourceRedirects(t *testing.T) {
 	require.ErrorContains(t, err, "more than 3 times")
 }
 
-// Where plain HTTP is allowed, https still does not lead to it.
+// A redirect from https to http is refused even where plain HTTP is allowed.
 func TestURLSourcePlainHTTP(t *testing.T) {
 	plain := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("plain")) }))
 	t.Cleanup(plain.Close)
@@ -321,7 +321,7 @@ func TestURLSourceBodies(t *testing.T) {
 	}
 }
 
-// A server that sends its answer slowly, or none at all, holds nobody longer than the caller allows.
+// A slow or silent server blocks the caller only until the caller's deadline.
 func TestURLSourceSlow(t *testing.T) {
 	began := make(chan struct{}, 1)
 	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {

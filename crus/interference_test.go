@@ -60,7 +60,7 @@ func TestResumeByHandBeforeTheRebootCounts(t *testing.T) {
 	}
 }
 
-// An administrator keeps the session's words, and adds some.
+// An administrator appends text to the session's drain reason.
 func TestExtendedReasonIsTheAdministrators(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"

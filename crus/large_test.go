@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 )
 
-// TestTenThousandNodes upgrades them, 500 at a time, and tells the time and memory of the process.
+// TestTenThousandNodes upgrades 10,000 nodes, 500 at a time, and logs the time and memory of the process.
 func TestTenThousandNodes(t *testing.T) {
 	if raceDetector || testing.Short() {
 		t.Skip("too slow for -short and for the race detector")

@@ -235,8 +235,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 	}
 }
 
-// TestSlurmKilled kills slurmctld in the seconds after each change that it was told, and loses. No job is ended by that, and
-// no node stays out, however often the session looks.
+// TestSlurmKilled kills slurmctld in the seconds after each change, so that the change is lost. No job is killed, and no node stays out of service, at any polling interval.
 func TestSlurmKilled(t *testing.T) {
 	for i, delay := range []time.Duration{0, time.Second, 4 * time.Second, 9 * time.Second, 14 * time.Second, time.Second, 4 * time.Second} {
 		for change := 1; change <= 4; change++ { // drain, resume, of two steps
@@ -264,8 +263,7 @@ func TestSlurmKilled(t *testing.T) {
 	}
 }
 
-// TestLostDrains has a drain vanish at the worst moments, because slurmctld is killed or somebody resumes the node. Jobs that begin
-// then are waited for.
+// TestLostDrains removes a drain at the worst moments, because slurmctld is killed or somebody resumes the node. The session waits for jobs that start then.
 func TestLostDrains(t *testing.T) {
 	for name, lose := range map[string]func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, call fakes.Call) bool{
 		"of idle nodes, a second after it": func(_ *testing.T, _ *fakes.Cluster, c *fakes.Compute, call fakes.Call) bool {
@@ -313,8 +311,7 @@ func TestLostDrains(t *testing.T) {
 	}
 }
 
-// TestAnswersThatMakeNoSense has a service refuse one call of the first step's reboot, and one of its end, as a gateway does that is being
-// restarted. The nodes return to service all the same.
+// TestAnswersThatMakeNoSense has a service refuse one call during the first step's reboot, and one at its end, like a restarting gateway. The nodes still return to service.
 func TestAnswersThatMakeNoSense(t *testing.T) {
 	for _, op := range []fakes.Op{fakes.GroupRead, fakes.GroupChange} {
 		synctest.Test(t, func(t *testing.T) {
@@ -338,7 +335,7 @@ func TestAnswersThatMakeNoSense(t *testing.T) {
 	}
 }
 
-// TestStoppedWhileJobsRun stops the process while a job is waited for, which takes no longer than a poll. Another run resumes.
+// TestStoppedWhileJobsRun stops the process while the session waits for a job. Stopping takes at most one polling interval, and another run resumes the session.
 func TestStoppedWhileJobsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 4)
@@ -354,7 +351,7 @@ func TestStoppedWhileJobsRun(t *testing.T) {
 	})
 }
 
-// TestFailedNodesAgain upgrades the nodes that failed, once they are mended, by a session that starts with their group.
+// TestFailedNodesAgain upgrades the failed nodes after their repair, with a session whose starting group is the failed group.
 func TestFailedNodesAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 8)
@@ -376,7 +373,7 @@ func TestFailedNodesAgain(t *testing.T) {
 	})
 }
 
-// TestNodeOfAnotherSession refuses a node that another session has, by way of another selection.
+// TestNodeOfAnotherSession refuses a node that another session has selected in a different way.
 func TestNodeOfAnotherSession(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 4)
@@ -606,8 +603,7 @@ func TestDelete(t *testing.T) {
 	}
 }
 
-// TestSessionKilledAnywhere kills the process before and after each record and each change of the world. Another one takes over,
-// which comes to the same end with one reboot for each node (defects 7 and 17).
+// TestSessionKilledAnywhere kills the process before and after each record and each change of the cluster. Another process takes over, and reaches the same result with one reboot per node (defects 7 and 17).
 func TestSessionKilledAnywhere(t *testing.T) {
 	for _, order := range []crus.Order{crus.InSteps, crus.AsFree} {
 		t.Run(string(order), func(t *testing.T) { testKillAtEachPoint(t, order) })

@@ -124,7 +124,7 @@ func (m *faultyContent) Keep(ctx context.Context, name string, write func(io.Wri
 	return m.putFile(ctx, name, b.Bytes())
 }
 
-// findings keeps what the suite reports.
+// recordingTB records the failures that the suite reports.
 type recordingTB struct {
 	ctx context.Context
 	all []string
@@ -137,7 +137,7 @@ func (f *recordingTB) Errorf(format string, args ...any) {
 }
 func (f *recordingTB) Fatalf(format string, args ...any) { f.Errorf(format, args...) }
 
-// The suite must find what is wrong with a content, and nothing else.
+// The suite reports each injected fault, and passes a correct content.
 func TestRunContentFinds(t *testing.T) {
 	for fault, want := range map[string]string{
 		"":                    "",

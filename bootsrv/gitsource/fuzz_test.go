@@ -16,7 +16,7 @@ func FuzzURL(f *testing.F) {
 		f.Add(url)
 	}
 	f.Fuzz(func(t *testing.T, url string) {
-		repo, file, ref, ok := gitsource.Parse(url)
+		repo, file, ref, ok := gitsource.ParseLocation(url)
 		if !ok {
 			return
 		}
@@ -27,7 +27,7 @@ func FuzzURL(f *testing.F) {
 	})
 }
 
-// Whatever a pack is, reading it ends in an error with a kind, and within its bounds.
+// Reading any pack stays within the limits, and each error has a kind.
 func FuzzPack(f *testing.F) {
 	tree := formatTreeEntry("100644", "f", [20]byte{1})
 	f.Add(newPackBuilder(3).writeEntry(typeTree, tree).writeEntry(typeBlob, "hello hello").writeEntry(typeCommit, "tree x\n").Bytes())
@@ -36,7 +36,7 @@ func FuzzPack(f *testing.F) {
 	f.Add(delta.writeCompressed([]byte("\x0b\x04\x90\x04\x00")).Bytes())
 	f.Add(newPackBuilder(1).writeEntry(typeRef, strings.Repeat("x", 30)).Bytes())
 	f.Fuzz(func(t *testing.T, data []byte) {
-		held, err := gitsource.Unpack(bytes.NewReader(data), 100, 1<<20)
+		held, err := gitsource.ReadPack(bytes.NewReader(data), 100, 1<<20)
 		if held > 1<<20 {
 			t.Errorf("%d bytes were unpacked", held)
 		}

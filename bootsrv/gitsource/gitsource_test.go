@@ -151,7 +151,7 @@ func TestFetch(t *testing.T) {
 	}
 }
 
-// The real server leaves out what is too large, and the history, when it can.
+// The real server omits large files and the history if it supports that.
 func TestFetchIsShallow(t *testing.T) {
 	backend := newTestRepo(t).httpHandlers()["git http-backend"]
 	if backend == nil {
@@ -249,7 +249,7 @@ func TestFetchRefusesURLs(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, err)
 }
 
-// The address rules hold for both ways: the host is allowed, and its address is not.
+// The address rules apply to both HTTP and SSH: here the host is allowed, but its address is not.
 func TestFetchRefusesAddresses(t *testing.T) {
 	srv := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was asked") }))
 	cfg := newTestConfig(srv)
@@ -290,7 +290,7 @@ func TestFetchCredentials(t *testing.T) {
 	require.Equal(t, []string{"127.0.0.1"}, vault.asked)
 }
 
-// A redirect would take the credentials, and us, to where nobody has allowed.
+// Redirects are not followed, because they could send the credentials to a host that is not allowed.
 func TestFetchAnswers(t *testing.T) {
 	other := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was redirected to") }))
 	for status, kind := range map[int]lifecycle.Kind{
@@ -354,7 +354,7 @@ func TestFetchSSH(t *testing.T) {
 	}
 }
 
-// A server that accepts, and says nothing.
+// The server accepts the connection, and never answers.
 func TestFetchSilentServer(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
@@ -404,7 +404,7 @@ const (
 	typeCommit, typeTree, typeBlob, typeOffset, typeRef = 1, 2, 3, 6, 7
 )
 
-// writeEntryHeader writes the type and the length that an entry says it has.
+// writeEntryHeader writes an entry's type and declared length.
 func (p *packBuilder) writeEntryHeader(kind byte, length uint64) *packBuilder {
 	b := kind<<4 | byte(length&0xf)
 	for length >>= 4; length > 0; length >>= 7 {
@@ -428,7 +428,7 @@ func (p *packBuilder) writeEntry(kind byte, data string) *packBuilder {
 
 func encodeUvarint(n uint64) string { return string(binary.AppendUvarint(nil, n)) }
 
-// startHostileServer serves a pack in which, so it says, is the commit that main names.
+// startHostileServer serves a pack that supposedly contains the commit of the branch main.
 func startHostileServer(t *testing.T, commit string, p *packBuilder) *httptest.Server {
 	return startServer(t, newSmartHTTPHandler(
 		func(w io.Writer) {
@@ -502,7 +502,7 @@ func TestFetchHostilePacks(t *testing.T) {
 	}
 }
 
-// A delta may come before what it is of, and be of another delta.
+// A delta may precede its base, and its base may be another delta.
 func TestFetchDeltasInAnyOrder(t *testing.T) {
 	base, middle, want := "hello hello", "hello hello hello hello", "hello hello hello hellohello hello hello hello"
 	commit := "tree %s\n"
@@ -525,7 +525,7 @@ func TestFetchDeltasInAnyOrder(t *testing.T) {
 	require.Equal(t, want, data)
 }
 
-// Objects that are found by what they hash to, and are not what they should be.
+// Objects with a matching hash but the wrong type or content are refused.
 func TestFetchHostileObjects(t *testing.T) {
 	for name, tt := range map[string]struct {
 		make func(r *testRepo) plumbing.Hash // returns the commit

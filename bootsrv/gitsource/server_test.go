@@ -100,7 +100,7 @@ func (r *testRepo) setConfig(section, key, value string) {
 	require.NoError(r.t, r.git.Storer.SetConfig(cfg))
 }
 
-// writeAdvertisement writes what a server says first.
+// writeAdvertisement writes the server's list of refs and capabilities.
 func (r *testRepo) writeAdvertisement(w io.Writer, capabilities string) {
 	e := pktline.NewEncoder(w)
 	refs, err := r.git.References()
@@ -143,7 +143,7 @@ func (r *testRepo) inProcessHandler() http.Handler {
 	return newSmartHTTPHandler(func(w io.Writer) { r.writeAdvertisement(w, "ofs-delta") }, r.writePack)
 }
 
-// newSmartHTTPHandler is a server that says what it is told to.
+// newSmartHTTPHandler returns a Git HTTP handler with the given advertisement and result.
 func newSmartHTTPHandler(advertisement, result func(io.Writer)) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /repo.git/info/refs", func(w http.ResponseWriter, _ *http.Request) {
@@ -161,7 +161,7 @@ func newSmartHTTPHandler(advertisement, result func(io.Writer)) http.Handler {
 	return mux
 }
 
-// findGitProgram returns Git's own programs, or "" where there are none.
+// findGitProgram returns the path of one of Git's programs, or "" if Git is not installed.
 func findGitProgram(name string) string {
 	out, err := exec.Command("git", "--exec-path").Output()
 	if err != nil {

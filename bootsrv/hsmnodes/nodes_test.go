@@ -125,7 +125,7 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-// The suite, with what the service does not know from the overlay.
+// The conformance suite passes when Overlay supplies the fields that HSM lacks.
 func TestConformance(t *testing.T) {
 	bootsrvtest.RunNodes(t, func(tb bootsrvtest.TB, nodes []bootsrv.Node) bootsrv.Nodes {
 		var components, interfaces []string

@@ -19,8 +19,7 @@ import (
 
 var small = ignconf.New(ignconf.Config{Bytes: 64 << 10, Nodes: 5000})
 
-// assertCompileInvariants checks what every compilation promises: an error is the config's fault and one line, and what is served Ignition
-// takes.
+// assertCompileInvariants checks that an error is Invalid and has one line, and that Ignition accepts a served config.
 func assertCompileInvariants(t *testing.T, name string, data []byte) {
 	compiled, err := small.Compile(name, data)
 	if err != nil {

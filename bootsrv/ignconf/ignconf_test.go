@@ -60,7 +60,7 @@ func TestButane(t *testing.T) {
 
 const files = `{"ignition":{"version":"%s"},"storage":{"files":[{"path":"/etc/a","mode":420,"contents":{"source":"data:,a"}}]}}`
 
-// Every version 3 is taken, and served as it was written.
+// Every 3.x version is accepted, and served unchanged.
 func TestIgnition(t *testing.T) {
 	c := ignconf.New(ignconf.Config{})
 	for _, version := range []string{"3.0.0", "3.1.0", "3.2.0", "3.3.0", "3.4.0", "3.5.0", "3.6.0-experimental"} {
@@ -171,7 +171,7 @@ func TestTranslatedBytes(t *testing.T) {
 	require.ErrorContains(t, err, "Config.Bytes")
 }
 
-// An error tells where a value is wrong, and not what it is.
+// An error gives the position of a wrong value, but not the value.
 func TestNoValues(t *testing.T) {
 	for _, data := range []string{
 		"variant: fcos\nversion: 1.5.0\npasswd:\n  users: hunter2\n",

@@ -1,7 +1,7 @@
 package passhash
 
-// Enter takes a turn of c until leave is called.
-func Enter(c *Checker) (leave func()) {
+// AcquireSlot occupies a slot of c until leave is called.
+func AcquireSlot(c *Checker) (leave func()) {
 	c.slots <- struct{}{}
 	return func() { <-c.slots }
 }

@@ -101,11 +101,11 @@ func TestEnded(t *testing.T) {
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
 }
 
-// Checks take turns, and who waits too long is told so.
+// Concurrent checks are limited, and a check that waits too long gets an error.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), Parallel: 1, Wait: 3 * time.Second})
-		leave := passhash.Enter(c)
+		leave := passhash.AcquireSlot(c)
 		began := time.Now()
 		_, err := c.Check(t.Context(), lifecycle.NewSecret("x"))
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)

@@ -59,7 +59,7 @@ func assertConvertInvariants(t *testing.T, rpm []byte) {
 	}
 }
 
-// stripHeaderDigest returns a package without the digest of its header, which nothing that was changed would pass.
+// stripHeaderDigest returns a package without the digest of its header, which any mutation would break.
 func stripHeaderDigest(t testing.TB, rpm []byte) []byte {
 	header, _ := splitHeaderAndPayload(t, rpm)
 	at := bytes.LastIndex(header, []byte{0x8e, 0xad, 0xe8, 0x01})

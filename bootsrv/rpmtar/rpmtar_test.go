@@ -182,7 +182,7 @@ func TestPacked(t *testing.T) {
 	})
 }
 
-// The answers to a package that must not be unpacked, or is damaged, name what it is.
+// The error for an unsafe or damaged package names the problem.
 func TestRefused(t *testing.T) {
 	plain := func(name string) rpmpack.RPMFile { return rpmpack.RPMFile{Name: name, Mode: 0o644, Body: []byte("x")} }
 	link := func(name, target string) rpmpack.RPMFile {
@@ -252,7 +252,7 @@ func TestBounds(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A payload that goes on behind its end is bounded, too.
+// Data after the end of the payload count towards the limit, too.
 func TestBehindTheEnd(t *testing.T) {
 	rpm := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
 	header, payload := splitHeaderAndPayload(t, rpm)
@@ -344,7 +344,7 @@ func TestHeader(t *testing.T) {
 	}
 }
 
-// A package that is cut anywhere is refused, and never taken for a smaller one.
+// A package that is truncated anywhere is refused, and never mistaken for a smaller one.
 func TestCut(t *testing.T) {
 	for _, name := range []string{"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm", "sample-w.ufdio.rpm"} {
 		rpm, err := os.ReadFile(filepath.Join("testdata", name))
@@ -356,7 +356,7 @@ func TestCut(t *testing.T) {
 	}
 }
 
-// A package with a bit that fell over gives what it gave before, or is refused.
+// A package with a flipped bit gives the same result as before, or is refused.
 func TestDamaged(t *testing.T) {
 	for _, name := range []string{"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm", "sample-w.ufdio.rpm"} {
 		rpm, err := os.ReadFile(filepath.Join("testdata", name))

@@ -107,7 +107,7 @@ func TestConfig(t *testing.T) {
 	}
 }
 
-// However many nodes ask, the store is asked once in a while, and sends a small object once.
+// Any number of requests cause only periodic checks in the store, and a small object is downloaded once.
 func TestSmallObjectsComeFromMemory(t *testing.T) {
 	s := newFakeS3()
 	cfg := startServer(t, s)
@@ -177,7 +177,7 @@ func largeContent() string {
 	return string(b)
 }
 
-// A large object is asked for from where it is read, and not kept.
+// A large object is requested from the read position, and not cached.
 func TestLargeObjectsAreStreamed(t *testing.T) {
 	s := newFakeS3()
 	cfg := startServer(t, s)
@@ -208,7 +208,7 @@ func TestLargeObjectsAreStreamed(t *testing.T) {
 	require.Equal(t, io.EOF, err)
 }
 
-// A stream that breaks is taken up where it broke; one of another version is not.
+// A broken stream is resumed at its position, unless the object's version has changed.
 func TestLargeObjectsThatBreak(t *testing.T) {
 	data := largeContent()
 	for name, tt := range map[string]struct {
@@ -410,7 +410,7 @@ func TestCredentialsRotate(t *testing.T) {
 	require.EqualValues(t, 1, cfg.Credentials.(*rotatingCredentials).forgotten.Load())
 }
 
-// The one who asked first gives up; the others get it.
+// When the first caller gives up, the other callers still get the object.
 func TestOpenIsCanceled(t *testing.T) {
 	s := newFakeS3()
 	s.putObject("a", "one")
@@ -556,7 +556,7 @@ func TestKeep(t *testing.T) {
 	})
 }
 
-// Over TLS the digest of what is kept goes with it.
+// Over TLS, an upload includes the content's digest.
 func TestKeepOverTLS(t *testing.T) {
 	s := newFakeS3()
 	srv := httptest.NewTLSServer(s)

@@ -2,5 +2,5 @@ package yamlnodes
 
 import "github.com/ncnkit/lifecycle/bootsrv"
 
-// Parse reads one file.
-func Parse(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) { return parseFile(data) }
+// ParseFile parses one file.
+func ParseFile(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) { return parseFile(data) }

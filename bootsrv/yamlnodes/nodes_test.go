@@ -69,7 +69,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// Values are what is written, whatever YAML might make of them.
+// Values are kept as written, without YAML's type conversions.
 func TestValues(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir, "nodes.yaml", `
@@ -215,7 +215,7 @@ func TestConfig(t *testing.T) {
 	require.ErrorIs(t, yamlnodes.New(yamlnodes.Config{Dir: dir}).Load(ctx), lifecycle.Canceled)
 }
 
-// Hostile documents are refused, and do not take much more than what they are made of.
+// Hostile documents are refused, with resources roughly proportional to their size.
 func TestHostile(t *testing.T) {
 	const size = 1 << 18
 	fill := func(head, unit string) string { return head + strings.Repeat(unit, (size-len(head))/len(unit)) }
@@ -244,7 +244,7 @@ func TestHostile(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
-			_, _, err := yamlnodes.Parse([]byte(text))
+			_, _, err := yamlnodes.ParseFile([]byte(text))
 			runtime.ReadMemStats(&after)
 			require.Error(t, err)
 			require.Less(t, len(err.Error()), 1000)
@@ -383,7 +383,7 @@ func (m hookContext) Err() error {
 	return m.Context.Err()
 }
 
-// Files of which one is old and another new make no list.
+// A mix of old and new files is not loaded.
 func TestChangedWhileRead(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir, "a.yaml", "nodes: [{name: n1}]")
@@ -399,7 +399,7 @@ func TestChangedWhileRead(t *testing.T) {
 	require.NoError(t, err)
 }
 
-// A load that was given up says nothing about the files.
+// A canceled load does not count as a failure of the files.
 func TestRunAfterCanceledLoad(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, dir, "nodes.yaml", "nodes: [{name: n1}]")
@@ -447,7 +447,7 @@ func FuzzParse(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		nodes, groups, err := yamlnodes.Parse(data)
+		nodes, groups, err := yamlnodes.ParseFile(data)
 		if err != nil {
 			require.NotEmpty(t, err.Error())
 			return

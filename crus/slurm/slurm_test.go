@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus/slurm"
 )
 
-// cannedRunner is a node on which scontrol prints that, and ends with status 1 if it is an error.
+// cannedRunner simulates a scontrol that prints a fixed text, and exits with status 1 if the text is an error.
 type cannedRunner struct {
 	out, err      string
 	version, jobs string // of scontrol --version, and of squeue
@@ -97,7 +97,7 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// scontrol takes some names for many nodes: none of them may reach it. Names of 10,000 nodes do not fit into one argument.
+// scontrol expands some names to many nodes, so such names must be refused. The names of 10,000 nodes do not fit into one argument.
 func TestOnlyNamedNodes(t *testing.T) {
 	s := &cannedRunner{}
 	c := slurm.New(slurm.Config{Runner: s})

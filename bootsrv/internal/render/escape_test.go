@@ -24,7 +24,7 @@ func TestTemplateYAML(t *testing.T) {
 	}
 }
 
-// Whatever a value is, it stays in its place, or is refused without being repeated.
+// Any value is either escaped safely, or refused with an error that does not contain the value.
 func FuzzEscape(f *testing.F) {
 	for _, value := range []string{"", "plain", "two words", "'; reboot; '", "$(reboot)", "`reboot`", "a\nb", "\x00", "\xff", "\"", "\\", "#", "\u2028", "=cmd"} {
 		f.Add(value)
