@@ -11,10 +11,11 @@ import (
 // ActionCancel is the [Request] that ends a run at its next safe point.
 const ActionCancel = "cancel"
 
-// Cancel ends an open run: its Finally steps run, and it ends [CanceledBy]. When another process drives the run, Cancel returns
-// nil once the request is durable, and the run ends at its next safe point. When nobody drives the run, Cancel ends it here.
-// While another run holds the target, the error is a [Conflict] with a [LockedError]. When the planner cannot make the run's steps, the
-// run stays [Open]. In both cases the request stays, and ends the run when somebody resumes it.
+// Cancel ends an open run: its Finally steps run, and its state becomes [StateCanceled].
+//
+// If another process drives the run, Cancel returns nil once the request is durable, and the run ends at its next safe point. If no process drives the run, Cancel ends the run itself.
+//
+// If another run has locked the target, the error is a [Conflict] with a [LockedError]. If the planner cannot restore the run's steps, the run stays [StateOpen]. In both cases the request stays recorded, and ends the run at the next [Resume].
 func Cancel(ctx context.Context, id string, planner Planner, because string, opts ...Option) error {
 	const op = "lifecycle.Cancel"
 	c := NewConfig(opts...)
@@ -49,8 +50,7 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 	return err
 }
 
-// Signals returns the requests to a run, oldest first. Temporary failures of the journal are retried
-// for 10 seconds.
+// Signals returns the requests that were sent to a run, oldest first. Temporary failures of the journal are retried for 10 seconds.
 func Signals(ctx context.Context, j Journal, run string) (requests []Request, err error) {
 	err = readJournalWithRetry(ctx, func(ctx context.Context) (err error) {
 		requests, err = j.Signals(ctx, run)
@@ -59,7 +59,7 @@ func Signals(ctx context.Context, j Journal, run string) (requests []Request, er
 	return requests, err
 }
 
-// readJournalWithRetry retries temporary failures for 10 seconds. A run that stopped for one would keep its target blocked.
+// readJournalWithRetry retries temporary failures for 10 seconds, because a run that stops keeps its target locked.
 func readJournalWithRetry(ctx context.Context, read func(context.Context) error) error {
 	return Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
 		err := read(ctx)
@@ -67,7 +67,7 @@ func readJournalWithRetry(ctx context.Context, read func(context.Context) error)
 	})
 }
 
-// Status is the state of a run and of its steps, as its records tell.
+// Status is the state of a run and its steps, computed from the run's records.
 type Status struct {
 	Run     string       `json:"run"`
 	Kind    string       `json:"kind"`
@@ -75,21 +75,21 @@ type Status struct {
 	State   State        `json:"state"`
 	Actor   string       `json:"actor,omitempty"`
 	Began   time.Time    `json:"began"`
-	Last    time.Time    `json:"last"` // of the last record
+	Last    time.Time    `json:"last"` // time of the last record
 	Epoch   int64        `json:"epoch"`
-	Message string       `json:"message,omitempty"` // of the end
+	Message string       `json:"message,omitempty"` // why the run ended
 	Steps   []StepStatus `json:"steps"`
-	// ReadOnly marks a run that changes no node, and keeps no other run from one.
+	// ReadOnly marks a run that changes nothing and does not lock its target.
 	ReadOnly bool `json:"readOnly,omitempty"`
 }
 
 // StepStatus is the state of one step of a run.
 type StepStatus struct {
 	StepRecord
-	Begun   bool      `json:"begun,omitempty"` // there is an intent and no result: the effect may or may not have happened
+	Begun   bool      `json:"begun,omitempty"` // the step has an intent record but no result, so its effect may or may not have happened
 	Outcome Outcome   `json:"outcome,omitempty"`
 	Message string    `json:"message,omitempty"`
-	Time    time.Time `json:"time,omitzero"` // of its last record
+	Time    time.Time `json:"time,omitzero"` // time of the step's last record
 }
 
 // StatusOf returns the state of a run. An unknown run is [NotFound].

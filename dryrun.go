@@ -9,7 +9,7 @@ import (
 // Verdict is the result of a dry run for one step.
 type Verdict string
 
-// The verdicts.
+// The possible results of a dry run for a step.
 const (
 	WouldDo   Verdict = "would do"
 	InPlace   Verdict = "in place already"
@@ -17,7 +17,7 @@ const (
 	WouldFail Verdict = "refused"
 )
 
-// Forecast tells what a run would do with one step.
+// Forecast describes what a run would do with one step.
 type Forecast struct {
 	Step    string  `json:"step"`
 	Summary string  `json:"summary"`
@@ -26,8 +26,7 @@ type Forecast struct {
 	Detail  string  `json:"detail,omitempty"`
 }
 
-// DryRun makes the checks that [Run] would make, and writes nothing, not even to a journal. The error is nil unless the plan
-// cannot be run at all; a step that would be refused is in the forecast.
+// DryRun makes the checks that [Run] would make, and writes nothing, not even to the journal. DryRun returns an error only if the plan is invalid or ctx ends. A step that would be refused has [VerdictRefused] in its forecast.
 func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 	const op = "lifecycle.DryRun"
 	if err := p.validate(op); err != nil {

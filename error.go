@@ -15,25 +15,25 @@ import (
 // A Kind is itself an error, and every [Error] unwraps to its Kind as well as to its cause.
 type Kind string
 
-// The kinds, from mistakes of the caller to failures of the cluster.
+// The error kinds, from mistakes of the caller to failures of the cluster.
 const (
-	Invalid         Kind = "invalid"         // a bad argument or body, an empty selection, a nil transport
-	Unauthenticated Kind = "unauthenticated" // the far side does not know who we are
-	Denied          Kind = "denied"          // the far side knows us, and does not permit the call
-	NotFound        Kind = "not found"       // no such host, run, object
-	Precondition    Kind = "precondition"    // a condition that must hold does not; nothing was changed
-	Conflict        Kind = "conflict"        // somebody else holds the target, or changed it first
+	Invalid         Kind = "invalid"         // a bad argument or body, an empty selection, or a nil transport
+	Unauthenticated Kind = "unauthenticated" // the remote side did not accept the caller's identity
+	Denied          Kind = "denied"          // the remote side does not permit the call
+	NotFound        Kind = "not found"       // the host, run or object does not exist
+	Precondition    Kind = "precondition"    // a required condition does not hold; nothing was changed
+	Conflict        Kind = "conflict"        // another party has locked the target, or changed it first
 	Unknown         Kind = "outcome unknown" // the effect may or may not have happened
-	Unavailable     Kind = "unavailable"     // a service or device cannot be reached, or cannot answer now
-	Timeout         Kind = "timeout"         // a named wait ran out of time
-	Canceled        Kind = "canceled"        // somebody asked to stop
-	Internal        Kind = "internal"        // anything else
+	Unavailable     Kind = "unavailable"     // a service or device is unreachable, or cannot answer now
+	Timeout         Kind = "timeout"         // a wait exceeded its time limit
+	Canceled        Kind = "canceled"        // the operation was canceled or stopped
+	Internal        Kind = "internal"        // any other failure
 )
 
 // Error makes a Kind usable as the target of [errors.Is].
 func (k Kind) Error() string { return string(k) }
 
-// Errorf returns an [Error] of this kind. The format takes %w. [Wrap] adds operation and host.
+// Errorf returns an [Error] of this kind. The format supports %w. Use [Wrap] to add the operation and the host.
 func (k Kind) Errorf(format string, args ...any) error {
 	return &Error{Kind: k, Err: fmt.Errorf(format, args...)}
 }
@@ -65,17 +65,16 @@ func (k Kind) HTTPStatus() int {
 	}
 }
 
-// Error is what the public functions of this module return when they fail.
+// Error is the error type of this module's public functions.
 type Error struct {
 	Op   string // the function that failed, for programs and logs: "ncn.Wipe", "bss.Update"
-	Host string // the node, as the inventory names it; empty when the error is about no node
-	Step string // the step of a run, when there is one
+	Host string // the node's name in the inventory; empty if the error concerns no node
+	Step string // the ID of the failed step; empty outside a run
 	Kind Kind
 	Err  error // the cause; its message says what to do next
 }
 
-// Error formats the error as one line for people: host, step, cause. The host is named once,
-// although the cause may name it again. The line leaves Op out.
+// Error formats the error as one line: host, step, cause. The host appears once, even if the cause repeats it. Op is omitted.
 func (e *Error) Error() string {
 	var b strings.Builder
 	for _, part := range []string{e.Host, e.Step} {
@@ -117,8 +116,7 @@ func Wrap(err error, op, host string) error {
 	return &Error{Op: op, Host: host, Kind: KindOf(err), Err: err}
 }
 
-// KindOf returns the kind of the outermost [Error] or [Kind] in err's tree; [Canceled] or [Timeout] for the context's errors;
-// [Internal] for anything else, and "" for nil.
+// KindOf returns the kind of the outermost [Error] or [Kind] in err's tree. KindOf returns [Canceled] or [Timeout] for a context's errors, [Internal] for any other error, and "" for nil.
 func KindOf(err error) Kind {
 	if err == nil {
 		return ""
@@ -140,14 +138,14 @@ func KindOf(err error) Kind {
 	return Internal
 }
 
-// LockedError is the cause of a [Conflict] when another driver holds the resource, such as a node.
+// LockedError is the cause of a [Conflict] when another run has locked a resource, such as a node.
 type LockedError struct {
-	Resource string // what is held, as the holder named it
-	Run      string // the run for which it is held
-	Owner    string // the holder: user, host and process
+	Resource string // the name of the locked resource
+	Run      string // the ID of the run that has the lock
+	Owner    string // the user, host and process that have the lock
 }
 
-// Error names the holder.
+// Error names the resource, the owner and the run.
 func (h *LockedError) Error() string {
 	if h.Owner == "" {
 		return fmt.Sprintf("%s is held for run %s", h.Resource, h.Run)

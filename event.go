@@ -9,16 +9,16 @@ import (
 // EventType is the kind of an event.
 type EventType string
 
-// The types.
+// The event types.
 const (
 	EventPlan   EventType = "plan"   // the run is about to begin, or to be resumed
 	EventStep   EventType = "step"   // a step begins
-	EventWait   EventType = "wait"   // a step waits: Detail says for what, and why it still waits
+	EventWait   EventType = "wait"   // a step is waiting; Detail has the awaited condition and the reason
 	EventResult EventType = "result" // a step ended
-	EventEnd    EventType = "end"    // the run ended, or stopped where it can be resumed
+	EventEnd    EventType = "end"    // the run ended, or stopped and can be resumed
 )
 
-// Event reports progress to people and programs. Events are not durable; the journal is.
+// Event reports the progress of a run. Events are not stored; the journal is the durable record.
 type Event struct {
 	Time    time.Time `json:"time"`
 	Type    EventType `json:"type"`
@@ -26,14 +26,14 @@ type Event struct {
 	Target  string    `json:"target"`
 	Step    string    `json:"step,omitempty"`
 	Summary string    `json:"summary,omitempty"`
-	Index   int       `json:"index,omitempty"` // of the step, from 1; Finally steps count on
-	Total   int       `json:"total,omitempty"` // of the plan's steps, Finally included
+	Index   int       `json:"index,omitempty"` // position of the step, from 1; Finally steps follow the others
+	Total   int       `json:"total,omitempty"` // number of steps, including Finally steps
 	Outcome Outcome   `json:"outcome,omitempty"`
 	State   State     `json:"state,omitempty"`
-	Detail  string    `json:"detail,omitempty"` // what is waited for, and why; what the error said; or a Remark
+	Detail  string    `json:"detail,omitempty"` // the reason for a wait, an error text, or the step's message
 }
 
-// String returns a line for people, without the time: "ncn-w001 8/28 wipe: erase the disks of ncn-w001".
+// String formats the event as one line, without the time: "ncn-w001 8/28 wipe: erase the disks of ncn-w001".
 func (e Event) String() string {
 	texts := []string{e.Target}
 	if e.Step != "" {

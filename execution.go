@@ -2,15 +2,14 @@ package lifecycle
 
 import "context"
 
-// Execution identifies the run and step that change a target. Targets that can keep a marker store Run and Epoch with the change,
-// and refuse an older epoch.
+// Execution identifies the run and the step that change a target. Run and Epoch form a fencing token: a target that can store the token keeps it with the change, and rejects an older epoch.
 type Execution struct {
 	Run     string
 	Target  string
 	Step    string
 	Epoch   int64
-	Begun   bool // the step's intent is durable: its effect may have happened
-	Resumed bool // the run was interrupted or has failed, and this driver continues it
+	Begun   bool // the step's intent is recorded, so its effect may have happened
+	Resumed bool // this process continues a run that was interrupted or has failed
 	Actor   string
 	Request string
 }
@@ -21,7 +20,7 @@ type (
 	dryRunKey    struct{}
 )
 
-// ExecutionFrom returns the execution that ctx belongs to. Outside a run there is none.
+// ExecutionFrom returns the execution that ctx belongs to, or false outside a run.
 func ExecutionFrom(ctx context.Context) (Execution, bool) {
 	e, ok := ctx.Value(executionKey{}).(Execution)
 	return e, ok
@@ -33,10 +32,9 @@ func InDryRun(ctx context.Context) bool {
 	return on
 }
 
-// CheckLease returns a [Conflict] when this driver has lost the run's lease. Steps call CheckLease
-// right before an effect on a target that cannot keep a marker, such as a BMC. Temporary failures
-// of the journal are retried for 10 seconds; a step that fails for one then stops its run, which
-// can be resumed. Outside a run CheckLease returns nil.
+// CheckLease returns a [Conflict] if this process has lost the run's lease. Steps call CheckLease right before they change a target that cannot store a fencing token, such as a BMC.
+//
+// Temporary failures of the journal are retried for 10 seconds. If the step then fails, the run stops and can be resumed. Outside a run, CheckLease returns nil.
 func CheckLease(ctx context.Context) error {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
@@ -45,9 +43,9 @@ func CheckLease(ctx context.Context) error {
 	return d.checkLease(ctx)
 }
 
-// SafePoint returns an error when the run was canceled or asked to stop. A step that may wait for hours before its effect, such
-// as for jobs to end, calls SafePoint now and then, and returns the error. Outside a run SafePoint returns nil.
-// In a Finally step, only a request to cancel counts that was made after the run began to end.
+// SafePoint returns an error if the run was canceled or asked to stop. A step that may wait for hours before its effect, for example for batch jobs to end, calls SafePoint periodically and returns its error.
+//
+// A Finally step sees only cancellations that were requested after the run began to end. Outside a run, SafePoint returns nil.
 func SafePoint(ctx context.Context) error {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
@@ -56,8 +54,7 @@ func SafePoint(ctx context.Context) error {
 	return d.checkSafePoint(ctx)
 }
 
-// LastRecord returns the last record, an intent or a result, of another step of the run that ctx belongs to. Finally steps use
-// LastRecord to see how far the run came. A step without records, and any step outside a run, has the zero Record.
+// LastRecord returns the last intent or result record of another step of the current run. Finally steps use LastRecord to find out how far the run got. The Record is zero if the step has no records, and outside a run.
 func LastRecord(ctx context.Context, step string) Record {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if ok && d.intents[step] {
@@ -69,7 +66,7 @@ func LastRecord(ctx context.Context, step string) Record {
 	return d.results[step]
 }
 
-// Notify tells the run's observers what a step waits for, and why it still waits. Outside a run Notify does nothing.
+// NotifyWaiting tells the run's observers which condition a step is waiting for, and why the condition does not hold yet. Outside a run, NotifyWaiting does nothing.
 func Notify(ctx context.Context, waitingFor, why string) {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
@@ -83,8 +80,7 @@ func Notify(ctx context.Context, waitingFor, why string) {
 	d.emitEvent(Event{Type: EventWait, Step: e.Step, Detail: detail})
 }
 
-// Remark adds a text to the result of the current step, in the journal and for the observers, if the step succeeds: something that a
-// person must know, such as a check that was impossible. The last Remark of a step counts. Outside a run Remark does nothing.
+// SetStepMessage attaches a text to the result of the current step, in the journal and in events. Use the message for facts that an operator must know, such as a check that could not be made. The last call wins, and a step that fails has its error text instead. Outside a run, SetStepMessage does nothing.
 func Remark(ctx context.Context, text string) {
 	if d, ok := ctx.Value(driverKey{}).(*driver); ok {
 		d.stepMessage.Store(text)

@@ -18,19 +18,18 @@ const (
 	Storage Role = "storage"
 )
 
-// Node is one machine as the inventory knows it; copy it freely.
+// Node describes one machine of the inventory.
 type Node struct {
-	Name  string // the name people use, unique, a DNS name: "ncn-w001"
+	Name  string // unique DNS name: "ncn-w001"
 	Role  Role
-	XName string // the machine's location, which also identifies it: "x3000c0s7b0n0"
-	BMC   string // address of its BMC, "host" or "host:port"; a name or an IP address
-	Addr  string // address for SSH, "host" or "host:port"; empty means Name
+	XName string // the machine's physical location, which also identifies it: "x3000c0s7b0n0"
+	BMC   string // address of the BMC, "host" or "host:port"; host is a name or an IP address
+	Addr  string // address for SSH, "host" or "host:port"; default: Name
 }
 
-// Inventory tells which nodes exist. Implementations are safe for concurrent use.
+// Inventory looks up the nodes of a cluster. Implementations are safe for concurrent use.
 type Inventory interface {
-	// Node returns the node of that name, or a [NotFound] error. An inventory that knows aliases returns the node under the
-	// same Name for each of them: locks, backups and records go by Node.Name.
+	// Node returns the named node, or a [NotFound] error. All aliases of a node must return the same Node.Name, because locks, backups and records use that name as their key.
 	Node(ctx context.Context, name string) (Node, error)
 	// Nodes returns all nodes in a fixed order.
 	Nodes(ctx context.Context) ([]Node, error)
@@ -39,7 +38,7 @@ type Inventory interface {
 // StaticInventory is an [Inventory] with a fixed list of nodes.
 type StaticInventory []Node
 
-// Node returns the node of that name, or a [NotFound] error.
+// Node returns the named node, or a [NotFound] error.
 func (s StaticInventory) Node(_ context.Context, name string) (Node, error) {
 	for _, n := range s {
 		if n.Name == name {
@@ -56,8 +55,7 @@ const dnsLabel = `[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?`
 
 var nodeNamePattern = regexp.MustCompile(`^` + dnsLabel + `(\.` + dnsLabel + `)*$`)
 
-// CheckName refuses, as [Invalid], a name that is not an RFC 1123 subdomain, as the names of
-// Kubernetes nodes are. Check every name that comes from outside before any use.
+// CheckName returns an [Invalid] error unless name is an RFC 1123 subdomain, which Kubernetes requires of node names. Check every name from outside the program before using it.
 func CheckName(name string) error {
 	if len(name) <= 253 && nodeNamePattern.MatchString(name) {
 		return nil
@@ -65,13 +63,12 @@ func CheckName(name string) error {
 	return Errorf(Invalid, "lifecycle.CheckName", "", "%q is not a node name: want an RFC 1123 name such as ncn-w001", name)
 }
 
-// Outage says that a host is not available.
+// Outage describes a host that is out of service.
 type Outage struct {
 	Host string `json:"host"`
-	// By names the person or program that took the host out on purpose: "ops". A rollout does not start such a host until that
-	// person or program returns the host. Empty means that the host is down by itself, and may be started.
+	// By names the person or program that deliberately took the host out of service, such as "ops". A rollout does not start the host until it is back in service. If By is empty, the host has failed by itself, and may be started.
 	By  string `json:"by,omitempty"`
-	Why string `json:"why,omitempty"` // for people: "cordoned"
+	Why string `json:"why,omitempty"` // for display: "cordoned"
 }
 
 // String returns the host, the reason, and the name of the person or program.

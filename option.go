@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Option changes how [Run], [Resume], [Cancel] and [DryRun] work.
+// Option configures [Run], [Resume], [Retry], [Cancel] and [DryRun].
 type Option func(*Config)
 
 // Config holds the values that the options set. Packages that run several plans, such as rollout, take the same options.
@@ -21,7 +21,7 @@ type Config struct {
 	Request   string
 	Owner     string
 	Now       func() time.Time
-	Stop      <-chan struct{} // closed: stop at the next safe point
+	Stop      <-chan struct{} // when closed, the run stops at its next safe point
 }
 
 // NewConfig returns the defaults, changed by opts.
@@ -36,8 +36,7 @@ func NewConfig(opts ...Option) Config {
 	return c
 }
 
-// WithJournal keeps the run in j: the run is durable, can be resumed, and excludes other runs on its target. Default: no
-// journal, and no record.
+// WithJournal records the run in j, so that the run can be resumed and locks its target against other runs. Default: no journal, no records and no lock.
 func WithJournal(j Journal) Option {
 	return func(c *Config) {
 		if j != nil {
@@ -55,25 +54,22 @@ func WithObserver(f Observer) Option {
 	}
 }
 
-// WithActor names the person or program that asked for the run, for the records.
+// WithActor records the person or program that requested the run. Default: none.
 func WithActor(actor string) Option { return func(c *Config) { c.Actor = actor } }
 
-// WithRequestID puts the caller's request ID into the records.
+// WithRequestID records the caller's request ID. Default: none.
 func WithRequestID(id string) Option { return func(c *Config) { c.Request = id } }
 
-// WithOwner names this driver to others that find the target held. Default: [DefaultOwner].
+// WithOwner sets the name under which this process appears in a [LockedError]. Default: [DefaultOwner].
 func WithOwner(owner string) Option { return func(c *Config) { c.Owner = owner } }
 
-// WithClock sets the wall clock that stamps records and events; the default is [time.Now].
+// WithClock sets the clock for the timestamps of records and events. Default: [time.Now].
 func WithClock(now func() time.Time) Option { return func(c *Config) { c.Now = now } }
 
-// WithStop makes the run stop at the next safe point, which is between two steps, once stop is closed. A stopped run is
-// open and can be resumed. Canceling the context instead interrupts the step that is under way.
+// WithStop stops the run at its next safe point, between two steps, once stop is closed. A stopped run stays open and can be resumed. Canceling the context, in contrast, interrupts the current step.
 func WithStop(stop <-chan struct{}) Option { return func(c *Config) { c.Stop = stop } }
 
-// StopOnInterrupt returns an option that stops runs at their next safe point on the first SIGINT, SIGTERM or SIGHUP. A SIGINT or
-// SIGTERM more than a second later cancels ctx, which interrupts the current step. Writes to a pipe that nobody reads fail, and do
-// not end the program. After done, signals end the program again.
+// StopOnInterrupt returns an option that stops runs at their next safe point on the first SIGINT, SIGTERM or SIGHUP. Another SIGINT or SIGTERM more than a second later cancels ctx, which interrupts the current step. SIGPIPE is ignored, so writes to a closed pipe fail instead of ending the program. Call done to restore the default handling of signals.
 func StopOnInterrupt(parent context.Context) (ctx context.Context, stop Option, done func()) {
 	ctx, cancel := context.WithCancel(parent)
 	signals, stopped := make(chan os.Signal, 8), make(chan struct{})

@@ -8,81 +8,69 @@ import (
 	"time"
 )
 
-// Effect tells whether a step can be repeated.
+// Effect declares whether a step changes its target, and whether the step may be repeated.
 type Effect string
 
-// The effects.
+// The effects of a step.
 const (
 	Read       Effect = "read"       // changes nothing on the target
-	Idempotent Effect = "idempotent" // a second execution changes nothing more
-	OneShot    Effect = "one-shot"   // must not happen twice; Done tells whether it happened
+	Idempotent Effect = "idempotent" // safe to repeat
+	OneShot    Effect = "one-shot"   // must not be repeated; Done reports whether the effect has happened
 )
 
-// Step is one thing that a plan does. Its functions may be called by one goroutine at a time.
+// Step is one action of a [Plan]. ID, Effect and Do are required. The run never calls a step's functions concurrently.
 type Step struct {
 	ID      string // unique in the plan: "power-off"
-	Summary string // for people: "turn ncn-w001 off, and check that it is off"
+	Summary string // for display: "turn ncn-w001 off, and check that it is off"
 	Effect  Effect
 	// Help tells an operator what to check when the step fails. Default: none.
 	Help string
 	// Args are the values that the step was made from, such as the version to install. A run is resumed only with the same Args.
 	Args json.RawMessage
-	// Done reports whether the step's effect is in place already, and changes nothing. nil means that no check is possible. While
-	// the effect is still under way, because an earlier driver of the run was killed, Done must wait or return an [Unavailable]
-	// error, which is retried: after false, Do is called again.
+	// Done reports whether the step's effect has already happened, and must change nothing. If Done returns false, the run calls Do. So while an effect that a killed process began is still in progress, Done must wait, or return an [Unavailable] error, which is retried. Default: no check is possible.
 	Done func(ctx context.Context) (bool, error)
-	// Before checks the step's preconditions, and changes nothing. nil means no preconditions. In a dry run, Before returns
-	// [NotYet] when a condition depends on an earlier step.
+	// Precondition returns an error if the step must not run, and must change nothing. In a dry run, Precondition returns [NotYet] for a condition that depends on an earlier step. Default: no precondition.
 	Before func(ctx context.Context) error
-	// Do makes the change. The run calls Do after the intent is durable. Read steps have no intent.
+	// Do makes the change. Unless the Effect is Read, the run records the step's intent before it calls Do.
 	Do func(ctx context.Context) error
-	// Timeout bounds Done, Before and Do together; 0 means [DefaultStepTimeout]. The check after a failed Do has the same time
-	// again.
+	// Timeout limits Done, Precondition and Do together. The check after a failed Do gets the same time again. Default: [DefaultStepTimeout].
 	Timeout time.Duration
-	// Temporary marks an effect that a Finally step undoes, such as a drain. [Retry] does such a step again, unless all other
-	// steps are done.
+	// Temporary marks an effect that a Finally step undoes, such as a drain. [Retry] repeats such a step, unless all other steps are done.
 	Temporary bool
-	// Commits marks the point of no return, such as a reboot. Once this step has begun, a request to
-	// cancel no longer ends the run. The run can still be stopped, and its steps can fail.
+	// Commits marks the point of no return, such as a reboot. Once this step has begun, requests to cancel are ignored. The run can still be stopped, and its steps can fail.
 	Commits bool
-	// Recover is called with the temporary error that failed the step, and has no time limit but its
-	// own. Recover may wait for the cause to pass, and reports whether to attempt the step again, as a
-	// resumed run would. After an error of Recover, the run stops and stays open, unless the error is
-	// the cancellation that [SafePoint] returns. nil lets the step fail.
+	// Recover is called after the step has failed with a temporary error, and has no time limit. Recover may wait for the cause to pass, and reports whether to attempt the step again, as a resumed run would. If Recover returns an error, the run stops and stays open, unless the error is a cancellation from [SafePoint]. Default: the step fails.
 	Recover func(ctx context.Context, cause error) (again bool, err error)
 }
 
 // DefaultStepTimeout is the timeout of a step whose Timeout is 0.
 const DefaultStepTimeout = 10 * time.Minute
 
-// NotYet is the error of [Step.Before] in a dry run when the condition depends on an earlier step.
+// NotYet is the error that [Step.Precondition] returns in a dry run if the condition depends on an earlier step.
 const NotYet = Kind("not yet: checked when its turn comes")
 
-// Plan describes the changes to one target: data, and the steps made from the data. Making a plan reads the cluster and writes
-// nothing. Once the run has begun, Facts are never read from the cluster again.
+// Plan describes the changes to one target: the request, the facts, and the steps made from both. Planning reads the cluster and writes nothing. Once the run has begun, Facts are never read from the cluster again.
 type Plan struct {
-	ID      string          // of the run: unique, and usable as a file name
+	ID      string          // ID of the run; must be unique and pass [CheckRunID]
 	Kind    string          // selects the planner that makes the steps: "ncn.rebuild"
 	Target  string          // usually a node's name
-	Args    json.RawMessage // what the caller asked for
-	Facts   json.RawMessage // what was read while planning
+	Args    json.RawMessage // the caller's request
+	Facts   json.RawMessage // the state of the cluster at planning time
 	Steps   []Step
-	Finally []Step // run, in order, however the run ends, unless nothing was changed
-	// Exclusive locks the target although all steps are Read steps. Set it when the target must not
-	// change meanwhile, as during a backup. Default: a plan that only reads takes no lock.
+	Finally []Step // cleanup steps; they run in order however the run ends, unless nothing was changed
+	// Exclusive locks the target even if all steps are Read steps. Set Exclusive if the target must not change during the run, as for a backup. Default: a read-only plan takes no lock.
 	Exclusive bool
-	// Lock is locked instead of Target, so that the run can begin while Target has an unfinished run.
-	// The steps must then keep other drivers from Target themselves. Default: Target.
+	// Lock is the name to lock instead of Target, so that the run can begin while Target has an unfinished run. The steps themselves must then exclude other drivers of Target. Default: Target.
 	Lock string
 }
 
-// Planner makes the steps of a plan again from the kind, arguments and facts in the journal, without I/O. The steps do the I/O.
+// Planner restores a plan from the kind, arguments and facts in the journal. A Planner must do no I/O; only the steps do.
 type Planner func(ctx context.Context, kind string, args, facts json.RawMessage) (*Plan, error)
 
-// InsertAfter inserts steps after the step with that ID.
+// InsertAfter inserts steps after the step with the given ID. An unknown ID is [NotFound].
 func (p *Plan) InsertAfter(id string, steps ...Step) error { return p.insertSteps(id, 1, steps) }
 
-// InsertBefore inserts steps before the step with that ID.
+// InsertBefore inserts steps before the step with the given ID. An unknown ID is [NotFound].
 func (p *Plan) InsertBefore(id string, steps ...Step) error { return p.insertSteps(id, 0, steps) }
 
 func (p *Plan) insertSteps(id string, offset int, steps []Step) error {
@@ -98,7 +86,7 @@ func (p *Plan) insertSteps(id string, offset int, steps []Step) error {
 
 var runIDPattern = regexp.MustCompile(`^[0-9A-Za-z._-]{1,200}$`)
 
-// CheckRunID refuses, as [Invalid], a run ID that cannot be a file name.
+// CheckRunID returns an [Invalid] error unless id is usable as a file name: 1 to 200 letters, digits, dots, underscores and hyphens, and not only dots.
 func CheckRunID(id string) error {
 	if runIDPattern.MatchString(id) && strings.Trim(id, ".") != "" {
 		return nil

@@ -5,11 +5,10 @@ import (
 	"time"
 )
 
-// JobKindPrefix begins the plan kind of a job's own run, such as "job/crus". The steps of that run
-// are the job's hosts, and each host has a run of its own.
+// JobKindPrefix is the prefix of the plan kind of a job's own run, such as "job/crus". The steps of that run are the job's hosts, and each host has a run of its own.
 const JobKindPrefix = "job/"
 
-// IsJob reports whether a plan kind is that of a job's own run.
+// IsJob reports whether a plan kind belongs to a job's own run.
 func IsJob(kind string) bool { return strings.HasPrefix(kind, JobKindPrefix) }
 
 // JobOfRun returns the ID of the job to which a run on target would belong. A job's first run on a
@@ -27,16 +26,15 @@ func JobOfRun(run, target string) (job string, ok bool) {
 // Query selects runs for [Journal.Find]. A run must match every field that is set. The zero Query
 // selects all runs, and is the only one whose cost grows with every run in the journal.
 type Query struct {
-	// Target is the target of the plan, also for runs that only read.
+	// Target matches the plan's target, also for read-only runs.
 	Target string
-	// Kind is the kind of the plan. A Kind that ends in "/" is a prefix: [JobKindPrefix] selects
-	// all jobs.
+	// Kind matches the plan's kind. A Kind that ends in "/" is a prefix: [JobKindPrefix] selects all jobs.
 	Kind string
 	// Open selects the runs that have not ended.
 	Open bool
 	// Limit is the maximum number of results. Default: no limit. A negative Limit is [Invalid].
 	Limit int
-	// After is the last run of the previous page. A run that does not exist is [NotFound].
+	// After is the ID of the last run of the previous page. An unknown ID is [NotFound].
 	After string
 }
 
@@ -54,7 +52,7 @@ func (q Query) Matches(h Head) bool {
 		(q.Kind == h.Kind || isPrefix && strings.HasPrefix(h.Kind, q.Kind))
 }
 
-// Head is the summary of a run that [Journal.Find] returns.
+// RunSummary is the summary of a run that [Journal.Find] returns.
 type Head struct {
 	Run      string
 	Target   string // of the first plan record
@@ -62,13 +60,11 @@ type Head struct {
 	ReadOnly bool   // see [PlanRecord.ReadOnly]
 	Owner    string // the last driver of an open run, which may have died; empty when unknown
 	State    State
-	Epoch    int64     // of the first record
-	Rev      int64     // of the last record
-	Began    time.Time // of the first record
+	Epoch    int64     // epoch of the first record
+	Rev      int64     // Rev of the last record
+	Began    time.Time // time of the first record
 	Ended    time.Time // zero while the run is open
 
-	// Err is the error of [Journal.Records] for a run that is damaged, or has a newer format. The
-	// State of such a run is [Open], because nothing proves its end. The other fields are set as
-	// far as the records can be read.
+	// Err is the error of [Journal.Records] for a run that is corrupt or has a newer format. Such a run has [StateOpen], because nothing proves its end. The other fields are set as far as the records can be read.
 	Err error `json:"-"`
 }

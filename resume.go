@@ -8,23 +8,18 @@ import (
 	"slices"
 )
 
-// Resume continues an open run where it stopped. The planner makes the steps again from the journal. When the steps differ from
-// those that the run began with, nothing is done, and the error is a [Conflict] that names the first difference. A step with a
-// result is not repeated, unless it is a Finally step that failed. For a step that was interrupted, Resume first checks whether
-// the effect happened, and repeats the step only if not. Without a Done function no check is possible: an [Idempotent] step is
-// then repeated, and a [OneShot] step ends the run as [Undecided].
+// Resume continues an open run where it stopped. The planner restores the steps from the journal. If the steps differ from the recorded ones, Resume does nothing, and returns a [Conflict] that names the first difference.
 //
-// A run that has ended is [Precondition]; a run that another driver holds is [Conflict] with a [LockedError].
+// A step that has a result is not repeated, unless it is a failed Finally step. For an interrupted step, Resume first calls Done, and repeats the step only if its effect has not happened. Without a Done function, an [Idempotent] step is repeated, and a [OneShot] step ends the run with [StateUnknown].
+//
+// Errors: [Precondition] if the run has ended; [Conflict] with a [LockedError] if the run has another driver; otherwise as for [Run].
 func Resume(ctx context.Context, id string, planner Planner, opts ...Option) error {
 	return continueRun(ctx, "lifecycle.Resume", id, planner, false, opts)
 }
 
-// Retry continues a run that has ended without being [Done], at the step that failed. Steps that are done are not repeated,
-// unless they are Temporary. The Finally steps run again at the end. When a precondition of a step no longer holds, the step
-// refuses: make a new plan.
+// Retry reopens a run that ended in a state other than [StateDone], and continues at the step that failed. Completed steps are not repeated, unless they are Temporary. The Finally steps run again at the end. If a precondition no longer holds, the step fails, and the caller needs a new plan.
 //
-// A run that is open or done is [Precondition], and so is a run after which another run has changed the target, unless the run
-// only reads. Other errors are as for [Resume].
+// Errors: [Precondition] if the run is open or done, or if a later run has changed the target and this run is not read-only; otherwise as for [Resume].
 func Retry(ctx context.Context, id string, planner Planner, opts ...Option) error {
 	return continueRun(ctx, "lifecycle.Retry", id, planner, true, opts)
 }
@@ -61,7 +56,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	if d.lease, err = c.Journal.Acquire(ctx, was.LeaseTarget(), id, c.Owner); err != nil {
 		return Wrap(err, op, was.Target)
 	}
-	// Somebody may have driven the run between the first look and the lease.
+	// Another process may have driven the run between the first read and Acquire.
 	if records, err = c.Journal.Records(ctx, id); err != nil {
 		return errors.Join(Wrap(err, op, was.Target), d.releaseLease(ctx))
 	}
@@ -151,7 +146,7 @@ func (d *driver) replayRecords(records []Record) {
 	}
 }
 
-// resetTemporarySteps repeats the Temporary steps, which the Finally steps have undone, if any other step is still to be done.
+// resetTemporarySteps makes the run repeat its Temporary steps, which the Finally steps have undone, if any other step is still to be done.
 func (d *driver) resetTemporarySteps() {
 	left := func(s Step) bool { _, ended := d.results[s.ID]; return !s.Temporary && !ended }
 	if !slices.ContainsFunc(d.plan.Steps, left) {

@@ -15,15 +15,14 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// StateError tells the state of a run that was not completed. Errors of [Run], [Resume], [Retry] and [Cancel] have a StateError
-// in their chain, unless the call was refused before it began or continued a run, for example for an invalid plan.
+// StateError carries the state of a run that did not complete. Errors of [Run], [Resume], [Retry] and [Cancel] have a StateError in their chain, unless the call was refused before it began or continued a run, for example for an invalid plan.
 type StateError struct {
 	Run   string
 	State State
 	Err   error
 }
 
-// Error tells the state, its consequence for the caller, and the cause.
+// Error describes the state, its consequence for the caller, and the cause.
 func (e *StateError) Error() string {
 	switch e.State {
 	case Refused:
@@ -42,7 +41,7 @@ func (e *StateError) Error() string {
 // Unwrap returns the cause.
 func (e *StateError) Unwrap() error { return e.Err }
 
-// Cause returns the text of err without the run's ID and state, which [StateError] adds.
+// CauseText returns the text of err without the run's ID and state, which [StateError] adds.
 func Cause(err error) string {
 	for e := err; ; {
 		switch outer := e.(type) { //nolint:errorlint // only the outer layers are taken off
@@ -58,7 +57,7 @@ func Cause(err error) string {
 	}
 }
 
-// StateOf returns the state in err's [StateError]: [Done] for nil, "" when there is none.
+// StateOf returns the state in err's [StateError]. StateOf returns [StateDone] for nil, and "" for an error without a StateError.
 func StateOf(err error) State {
 	if err == nil {
 		return Done
@@ -70,16 +69,13 @@ func StateOf(err error) State {
 	return ""
 }
 
-// Run executes a plan step by step. A step whose effect is in place already is skipped. For any other step, Run checks the
-// precondition, records the intent, makes the change and records the result. The plan's Finally steps run before the run ends,
-// however it ends, unless nothing was changed. A step that panics has failed. After a panic of an observer, only the Finally
-// steps still run.
+// Run executes a plan step by step, and skips the steps that are already done. For every other step, Run checks the precondition, records the intent, makes the change and records the result. The Finally steps run however the run ends, unless nothing was changed. A panic in a step fails the step. After a panic in an observer, only the Finally steps still run.
 //
-// A run locks its target until it ends, unless all its steps only read; see [Plan.Exclusive].
+// A run locks its target until the run ends, unless all its steps only read; see [Plan.Exclusive].
 //
-// The error is nil when every step is done, also the Finally steps. The error of a run that began carries a [StateError]. An
-// invalid plan, a target that another run holds, and a plan ID that exists are refused without one. State [Open] means that the
-// run was stopped or interrupted, or lost its journal or its lease: [Resume] continues it.
+// Run returns nil if all steps are done, including the Finally steps. Once the run has begun, its error carries a [StateError]. [StateOpen] means that the run was stopped or interrupted, or lost its journal or its lease; continue it with [Resume].
+//
+// Errors without a StateError: [Invalid] for an invalid plan; [Conflict] if the target is locked or the plan's ID exists.
 func Run(ctx context.Context, p *Plan, opts ...Option) error {
 	const op = "lifecycle.Run"
 	if err := p.validate(op); err != nil {
@@ -118,22 +114,22 @@ type driver struct {
 	resumed            bool              // an earlier driver began the run
 	changed            bool              // the target was changed, or may have been
 	endingCause        error             // after a resume: why the run was ending early
-	oldRequests        int               // requests that are older than the last retry, or than the Finally steps
-	currentStep        int               // of the step under way, from 1
+	oldRequests        int               // number of requests before the last retry, or before the Finally steps
+	currentStep        int               // position of the current step, from 1
 	journalUnreachable atomic.Bool       // CheckLease failed during this step, because the journal did not answer
-	stepMessage        atomic.Value      // the text of the step's last Remark
+	stepMessage        atomic.Value      // the last text from SetStepMessage
 }
 
 func newDriver(c Config, p *Plan) *driver {
 	return &driver{Config: c, observers: guard.NewObservers[Event](c.Observers), plan: p, results: map[string]Record{}, intents: map[string]bool{}}
 }
 
-// stopError is the cause of a run that stops and stays open.
+// stopError marks an error that stops a run and leaves it open.
 type stopError struct{ error }
 
 func (s stopError) Unwrap() error { return s.error }
 
-// drivePlan executes what is left of the plan.
+// drivePlan executes the remaining steps, and releases the target.
 func (d *driver) drivePlan(ctx context.Context, op string) error {
 	d.emitEvent(Event{Type: EventPlan, Summary: d.plan.Kind})
 	cause := d.runSteps(ctx)
@@ -185,7 +181,7 @@ func (d *driver) runSteps(ctx context.Context) error {
 	return nil
 }
 
-// checkSafePoint returns an error if the run is to stop or to end here.
+// checkSafePoint returns an error if the run must stop or end here.
 func (d *driver) checkSafePoint(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return stopError{Errorf(Canceled, "lifecycle.Run", "", "interrupted: %w", ctx.Err())}
@@ -260,10 +256,10 @@ func (d *driver) recordResult(ctx context.Context, s Step, rec Record) error {
 	return nil
 }
 
-// maxEffectChecks is how often abandon looks, once a second, for the effect of a command that was sent right before its driver died.
+// maxEffectChecks limits the checks, one per second, for the effect of a command that was sent right before its driver died.
 const maxEffectChecks = 10
 
-// settleInterruptedStep checks whether an interrupted step took effect before its run is canceled. The target may have gone on with the change.
+// settleInterruptedStep checks whether an interrupted step took effect, before its run is canceled. The target may have completed the change by itself.
 func (d *driver) settleInterruptedStep(ctx context.Context, s Step, cause error) error {
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFailed, Kind: Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled"}
@@ -319,7 +315,7 @@ func (d *driver) attemptAndRecover(ctx context.Context, s Step) (Outcome, error)
 	}
 }
 
-// attemptStep skips a step that is in place already; else it checks the precondition, records the intent and makes the change.
+// attemptStep skips a step that is already done. Otherwise it checks the precondition, records the intent and makes the change.
 func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
@@ -357,8 +353,7 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 	return OutcomeDone, nil
 }
 
-// resolveFailedStep decides the outcome of a step whose Do failed. When the answer was lost, resolve checks the target, and never repeats
-// the change (I9).
+// resolveFailedStep decides the outcome of a step whose Do failed. If the answer was lost, the target is checked, and the change is never repeated (I9).
 func (d *driver) resolveFailedStep(parent context.Context, s Step, err error) (Outcome, error) {
 	switch KindOf(err) {
 	case Unknown, Timeout, Unavailable, Canceled:
@@ -457,8 +452,7 @@ func (d *driver) finishRun(ctx context.Context, cause error) (State, error) {
 	return state, all
 }
 
-// recordEnding records that the run ends early. A resumed run then does no further steps, whose needs a Finally step may have
-// undone. A run whose steps are all done needs no such record.
+// recordEnding records that the run is ending early. A resumed run then starts no further step, because a Finally step may have undone its preconditions. A run whose steps are all done needs no such record.
 func (d *driver) recordEnding(ctx context.Context, cause error) error {
 	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
@@ -492,7 +486,7 @@ func (d *driver) firstFailedStep() string {
 	return ""
 }
 
-// chainErrors returns err and the error that came after it. Either may be nil.
+// chainErrors combines err with the error that followed it. Either may be nil.
 func chainErrors(err, next error) error {
 	if err == nil || next == nil {
 		return cmp.Or(err, next)
@@ -515,7 +509,7 @@ func (d *driver) releaseLease(ctx context.Context) error {
 
 func (d *driver) checkLease(ctx context.Context) error {
 	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.Holds(ctx, d.lease) })
-	// After ctx has ended, the step ended the call itself: after another error, or at its timeout.
+	// If ctx has ended, the journal is not at fault: the step failed otherwise, or timed out.
 	if err != nil && KindOf(err) != Conflict && ctx.Err() == nil {
 		d.journalUnreachable.Store(true)
 	}
@@ -532,7 +526,7 @@ func (d *driver) emitEvent(e Event) {
 	d.observers.Tell(e)
 }
 
-// validate refuses a plan that cannot be run.
+// validate returns an error for a plan that cannot be run.
 func (p *Plan) validate(op string) error {
 	switch {
 	case p == nil:
@@ -576,7 +570,7 @@ func (p *Plan) toRecord() *PlanRecord {
 	return r
 }
 
-// compactJSON returns JSON as the journal keeps it.
+// compactJSON returns JSON in the form that the journal stores.
 func compactJSON(text json.RawMessage) json.RawMessage {
 	var b bytes.Buffer
 	if json.Compact(&b, text) != nil {

@@ -7,9 +7,7 @@ import (
 	"strings"
 )
 
-// Command is a shell script to run on a node. The script is a constant. Values that vary go into Args, which never become part of
-// the shell's text: the runner sends them on standard input, one line each, before Stdin, and the script reads them with `IFS=
-// read -r`.
+// Command is a shell script to run on a node. The script must be a constant, and variable values go into Args. Args never become part of the shell's text: the runner sends them on standard input, one per line, before Stdin, and the script reads them with `IFS= read -r`.
 type Command struct {
 	// Name identifies the command in events, in records and to fakes: "ncn.inspect".
 	Name string
@@ -17,21 +15,19 @@ type Command struct {
 	Script string
 	// Args are the values for this call. None may contain a newline or a NUL byte.
 	Args []string
-	// Stdin follows the arguments; nil means nothing.
+	// Stdin is sent after the arguments. Default: nothing.
 	Stdin io.Reader
-	// Stdout receives the output as the script writes it; nil means that [Result] returns the output.
+	// Stdout receives the output while the script runs. Default: the output is returned in [Result].
 	Stdout io.Writer
-	// Reads declares that the script changes nothing. Package fakes then accepts the command outside a step's Do.
+	// ReadOnly declares that the script changes nothing. Package fakes then accepts the command outside a step's Do.
 	Reads bool
 	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys form.
 	HostKeys []string
-	// AcceptUnknownHost accepts any host key that is not revoked, for this call only. Use it to
-	// identify a reinstalled node before storing [Result.HostKey]. Anybody may answer, so the command
-	// must have no Args and no Stdin, and no HostKeys either.
+	// AcceptUnknownHost accepts any host key that is not revoked, for this call only. Use it to identify a reinstalled node before storing [Result.HostKey]. The host is not authenticated, so Args, Stdin and HostKeys must be empty.
 	AcceptUnknownHost bool
 }
 
-// Check refuses, as [Invalid], a command that no runner may send.
+// Check returns an [Invalid] error for a command that no runner may send.
 func (c Command) Check() error {
 	if c.Name == "" || c.Script == "" {
 		return Errorf(Invalid, "lifecycle.Command", "", "a command needs a name and a script")
@@ -67,22 +63,24 @@ type ExitError struct {
 	Stderr  string
 }
 
-// Error tells the command, its status and its standard error.
+// Error names the command, its exit status and its standard error.
 func (e *ExitError) Error() string {
 	return fmt.Sprintf("%s: exit status %d: %s", e.Command, e.Status, strings.TrimSpace(e.Stderr))
 }
 
 // Runner runs commands on nodes. Implementations are safe for concurrent use.
 //
-// Run returns nil only when the command ran to its end with status 0. An [ExitError] in the chain means that the command ran and
-// failed. [Denied] means that the host's identity or ours was not accepted, and nothing ran; [Unavailable] means that the node
-// was not reached, and nothing ran; [Unknown] means that the connection ended after the command was sent.
+// Run returns nil only if the command completed with status 0. Errors:
+//
+//   - An [ExitError] in the chain: the command ran and failed.
+//   - [Denied]: the host key or the login was rejected, and nothing ran.
+//   - [Unavailable]: the node was not reached, and nothing ran.
+//   - [Unknown]: the connection ended after the command was sent.
 type Runner interface {
 	Run(ctx context.Context, node Node, cmd Command) (Result, error)
 }
 
-// HostKeyKeeper is an optional second interface of a [Runner] that stores host keys. KeepHostKeys replaces the accepted host keys
-// of node, durably, by keys in authorized_keys form: from then on no other key is accepted.
+// HostKeyKeeper is an optional interface of a [Runner] that stores host keys. KeepHostKeys durably replaces the accepted host keys of node. The keys have the authorized_keys form.
 type HostKeyKeeper interface {
 	KeepHostKeys(ctx context.Context, node Node, keys []string) error
 }

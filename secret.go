@@ -13,8 +13,7 @@ import (
 
 const redacted = "[redacted]"
 
-// Secret is a value that must not be seen: a password, a token, a key. Printing a Secret in any way gives a placeholder. Only
-// [Secret.Reveal] returns the value, so that a review finds every use.
+// Secret holds a password, token or key. Printing, logging or marshaling a Secret gives a placeholder. Only [Secret.Reveal] returns the value, so that a review finds every use.
 //
 // The zero Secret is empty. A Secret may be copied and compared, and is safe for concurrent use.
 type Secret struct {

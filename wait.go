@@ -6,10 +6,9 @@ import (
 	"time"
 )
 
-// Wait calls cond at the given interval until cond returns true or the timeout expires. The run's observers are told what Wait
-// waits for, and cond's reason why it does not hold yet. The [Timeout] error names both.
+// Wait polls cond at the given interval until cond returns true or the timeout expires. what names the awaited condition, and cond's why explains why the condition does not hold yet. Both texts go to the run's observers, and into the [Timeout] error.
 //
-// When cond fails with [Unavailable] or [Timeout], Wait goes on; any other error ends the wait.
+// If cond fails with [Unavailable] or [Timeout], Wait keeps polling. Any other error ends the wait.
 func Wait(ctx context.Context, what string, every, timeout time.Duration, cond func(context.Context) (ok bool, why string, err error)) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, timeout)

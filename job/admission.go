@@ -14,15 +14,15 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// claimSet is the part of a job or a single run that the admission rule looks at.
+// claimSet is the part of a job or a single run that the admission rule checks.
 type claimSet struct {
 	id     string
 	claims []string
-	hosts  []string // that its runs will lock
+	hosts  []string // the hosts that its runs will lock
 	start  time.Time
 }
 
-// claimsOfNewJob returns the demand of a job that has not begun.
+// claimsOfNewJob returns the claims of a job that has not begun.
 func claimsOfNewJob(r *rollout.Rollout) claimSet {
 	if r.ReadOnly {
 		return claimSet{id: r.ID}
@@ -34,7 +34,7 @@ func claimsOfNewJob(r *rollout.Rollout) claimSet {
 	return d
 }
 
-// remainingClaims returns the demand of a recorded job.
+// remainingClaims returns the claims that a recorded job still has.
 func remainingClaims(s rollout.Status) claimSet {
 	d := claimSet{id: s.Run, start: s.Policy.NotBefore}
 	if s.ReadOnly {
@@ -55,7 +55,7 @@ func remainingClaims(s rollout.Status) claimSet {
 type openWork struct {
 	jobs    []rollout.Status
 	runs    []lifecycle.Head
-	readErr error // of a job whose claims are unknown; its driver may still be at work
+	readErr error // set if a job cannot be read: its claims are unknown, and its driver may still be running
 }
 
 func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
@@ -82,7 +82,7 @@ func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
 	return w, nil
 }
 
-// findEqualJob returns the ID of a job with that spec that will go on, or "".
+// findEqualJob returns the ID of an open job that has the spec and is not canceled, or "".
 func (w openWork) findEqualJob(kind string, spec json.RawMessage) string {
 	for _, s := range w.jobs {
 		if s.Job.Kind == kind && bytes.Equal(s.Job.Args, spec) && s.Hosts.Canceled == "" {
@@ -92,7 +92,7 @@ func (w openWork) findEqualJob(kind string, spec json.RawMessage) string {
 	return ""
 }
 
-// checkConflicts is the admission rule.
+// checkConflicts implements the admission rule; see the package's documentation.
 func (w openWork) checkConflicts(d claimSet, now time.Time) error {
 	if w.readErr != nil && len(d.claims) > 0 {
 		return w.readErr
@@ -148,12 +148,11 @@ func checkAdmission(ctx context.Context, c lifecycle.Config, d claimSet) error {
 }
 
 const (
-	admissionLock    = "job_admission" // no name of a host has an underscore
+	admissionLock    = "job_admission" // cannot collide: host names have no underscore
 	admissionTimeout = 2 * time.Minute
 )
 
-// checkSameJournal refuses a kind that reads another journal than the service's. The caller has the
-// admission lock, so the same journal refuses that lock, also behind a wrapper.
+// checkSameJournal refuses a kind that reads another journal than the service's. The caller has the admission lock, so the same journal refuses that lock, even behind a wrapper.
 func (s *Service) checkSameJournal(ctx context.Context, k Kind) error {
 	if k.journal == nil || reflect.ValueOf(k.journal).Comparable() && k.journal == s.journal {
 		return nil
@@ -174,8 +173,7 @@ func errOtherJournal(k Kind) error {
 		"give job.New the journal of their site", k.name)
 }
 
-// lockAdmission admits one request at a time, in all processes, so that equal requests join each
-// other, and rivals are refused at once. Safety does not depend on the lock.
+// lockAdmission admits one request at a time across all processes, so that equal requests are joined, and conflicting ones are refused at once. Safety does not depend on the lock.
 func (s *Service) lockAdmission(ctx context.Context) (unlock func(), err error) {
 	select {
 	case s.admitting <- struct{}{}:

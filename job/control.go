@@ -18,25 +18,30 @@ func (s *Service) newControl(id string) rollout.Control {
 	return rollout.Control{Rollout: id, Journal: s.journal, Actor: c.Actor, Now: c.Now}
 }
 
-// Pause keeps a job from starting further hosts, until [Service.Resume]. Running hosts go on. A job
-// that has ended is [lifecycle.Precondition].
+// Pause keeps a job from starting further hosts, until [Service.Resume]. Running hosts continue.
+//
+// Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Pause(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.newControl(id).Pause(ctx, reason), "job.Pause", "")
 }
 
-// Resume ends a pause. A job that has ended is [lifecycle.Precondition].
+// Resume ends a pause.
+//
+// Errors: Precondition (the job has ended), NotFound.
 func (s *Service) Resume(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.newControl(id).Resume(ctx, "resumed"), "job.Resume", "")
 }
 
-// Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other requests
-// may have the host meanwhile. A host that has begun is [lifecycle.Precondition].
+// Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may claim the host in the meantime.
+//
+// Errors: Precondition (the host has begun; the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
 	return lifecycle.Wrap(s.newControl(id).Hold(ctx, host, reason), "job.Hold", "")
 }
 
-// Unhold lets a job start a held host. While another request has the host, the error is a
-// [lifecycle.Conflict].
+// Unhold lets a job start a held host.
+//
+// Errors: Conflict (another job or run has claimed the host), Precondition (the job has ended), NotFound.
 func (s *Service) Unhold(ctx context.Context, id, host string) error {
 	err := s.admitHosts(ctx, id, host)
 	if err == nil {
@@ -59,16 +64,16 @@ func (s *Service) admitHosts(ctx context.Context, id string, hosts ...string) er
 	return checkAdmission(ctx, s.runConfig(), claimSet{id: id, claims: claims, start: job.Policy.NotBefore})
 }
 
-// Skip leaves out a host that has not begun, or has failed. A failed host stays as its run has left
-// it. If the job has ended, [Service.Continue] then goes on with the other hosts. A host that runs or
-// is done, and a job that is done, are [lifecycle.Precondition].
+// Skip removes a host from a job's work. The host must be waiting or have failed. A failed host stays as its run left it. If the job has ended, call [Service.Continue] for the remaining hosts.
+//
+// Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is empty), NotFound.
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
 	return lifecycle.Wrap(s.newControl(id).Skip(ctx, host, reason), "job.Skip", "")
 }
 
-// Cancel ends a job, or a single run. No further host starts. Running hosts stop at their next safe
-// point, and their final steps run. If no process drives the job, it ends at the next
-// [Service.Drive] or [Service.Serve]. A job that has ended is [lifecycle.Precondition].
+// Cancel ends a job or a single run. No further host starts. Running hosts stop at their next safe point, and their Finally steps run. If no process drives the job, the job ends at the next [Service.Drive] or [Service.Serve].
+//
+// Errors: Precondition (the job has ended), Invalid (the reason for a job is empty), NotFound.
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
 	return lifecycle.Wrap(s.cancelJob(ctx, id, reason), "job.Cancel", "")
 }
@@ -107,9 +112,7 @@ func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
 	return err
 }
 
-// Retry opens a job again that failed or was canceled. Failed hosts start again, and the
-// remaining hosts follow. The kind decides whether a failed host gets a new plan, or continues at the
-// step that failed: see [rollout.Rollout.Replan].
+// Retry reopens a job that failed or was canceled. Failed hosts start again, and the remaining hosts follow. The kind decides whether a failed host gets a new plan, or continues at the step that failed: see [rollout.Rollout.Replan].
 //
 // Errors: Precondition (the job is open or done), Conflict (see Admission), NotFound.
 func (s *Service) Retry(ctx context.Context, id string) error {
@@ -121,11 +124,9 @@ func (s *Service) Retry(ctx context.Context, id string) error {
 	}), "job.Retry", "")
 }
 
-// Update gives a job that failed or was canceled a new spec of the same kind, and then does as
-// [Service.Retry]. Hosts that have begun must stay in the job; see also [Definition].CheckUpdate.
+// Update replaces the spec of a job that failed or was canceled, and then acts like [Service.Retry]. The new spec must have the same kind, and must keep the hosts that have begun; see also [Definition].CheckUpdate.
 //
-// Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host
-// that has begun is missing), NotFound, and those of [Service.Submit].
+// Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host that has begun is missing), NotFound, and those of [Service.Submit].
 func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
 		req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
@@ -169,9 +170,7 @@ func (s *Service) reopenJob(ctx context.Context, id string, replace func(rollout
 	}, s.runOptions()...)
 }
 
-// Continue removes whatever keeps a job from going on: Continue retries a job that has ended, ends
-// a pause, and releases held hosts. An open job that nothing holds back stays as it is. Call
-// [Service.Drive] afterwards, or leave the job to [Service.Serve].
+// Continue unblocks a job: Continue retries a job that has ended, ends a pause, and releases held hosts. An open job that is not blocked stays unchanged. Call [Service.Drive] afterwards, or leave the job to [Service.Serve].
 //
 // Errors: Precondition (the job is done; a single run has ended), Conflict, NotFound.
 func (s *Service) Continue(ctx context.Context, id string) error {
@@ -207,5 +206,5 @@ func (s *Service) continueJob(ctx context.Context, id string) error {
 	return err
 }
 
-// isNotJobError reports whether rollout.Load has found a run that is no job.
+// isNotJobError reports whether rollout.Load failed because the run is not a job.
 func isNotJobError(err error) bool { return errors.Is(err, lifecycle.Invalid) }

@@ -9,13 +9,9 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// Drive runs a job or a single run in this process until it has ended. The result is that of
-// [rollout.Rollout.Run]: nil for a job that is done, and otherwise an error with a
-// [lifecycle.StateError]. A job that had ended before has the same result. A job whose remaining
-// hosts need another driver stays open: see [Status.NeedsHandover].
+// Drive runs a job or a single run in this process until it has ended. Drive returns nil for a job that is done, and otherwise an error with a [lifecycle.StateError], as [rollout.Rollout.Run] does. For a job that has already ended, Drive returns the recorded result. A job whose remaining hosts need another process stays open: see [Status.NeedsHandover].
 //
-// Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound
-// (the job, or its kind).
+// Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound (the job, or its kind).
 func (s *Service) Drive(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.driveJobOrRun(ctx, id), "job.Drive", "")
 }
@@ -104,8 +100,7 @@ func (s *Service) restoreRollout(j rollout.Status) (*rollout.Rollout, error) {
 	return kind.build(j.Run, j.Job)
 }
 
-// rolloutToCancel returns a rollout that can only end a canceled job, whose own rollout cannot be
-// made because of cause. Open runs of hosts need their steps, so they are an error.
+// rolloutToCancel returns a rollout that can only end a canceled job. It stands in for the job's own rollout, which failed to build with cause. An open run of a host is an error, because that run needs its steps.
 func (s *Service) rolloutToCancel(ctx context.Context, j rollout.Status, cause error) (*rollout.Rollout, error) {
 	var unfinished []string
 	for _, h := range statusFromRollout(j).Hosts {

@@ -15,8 +15,8 @@ type Filter struct {
 	Kind   string            // the name of a [Kind]
 	Host   string            // open jobs with this host, and ended jobs that had a run on it
 	Open   bool              // only jobs that have not ended
-	Labels map[string]string // jobs that have all of these
-	Limit  int               // the most jobs to return. Default: all
+	Labels map[string]string // jobs that have all of these labels
+	Limit  int               // maximum number of jobs; default: no limit
 }
 
 func (f Filter) matchesJob(s Status) bool {
@@ -30,8 +30,7 @@ func (f Filter) matchesJob(s Status) bool {
 		(f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host }))
 }
 
-// List returns the selected jobs as [Service.Get] does, with Driver, open or newest first.
-// Jobs that cannot be read are left out, and named in the error; only with that error is the result not nil.
+// List returns the jobs that match f, open or newest first. Each Status is that of [Service.Get], plus Driver. Unreadable jobs are omitted from the result and named in the error. After any other error, the result is nil.
 func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	queries := []lifecycle.Query{{Kind: lifecycle.JobKindPrefix + f.Kind, Limit: f.Limit}}
 	switch {
@@ -70,7 +69,7 @@ func (s *Service) setDrivers(ctx context.Context, jobs []Status) error {
 	return err
 }
 
-// jobLister is one call of List.
+// jobLister is the state of one call of List.
 type jobLister struct {
 	*Service
 	filter  Filter
@@ -124,10 +123,7 @@ func (s *Service) isJobID(ctx context.Context, id string) bool {
 	return err == nil && lifecycle.IsJob(run.Kind)
 }
 
-// Locate returns the job that a person means by a name: the ID of a job or a single run, the ID of
-// one host's run, or a host. For a host, Locate returns the job that is at work on it, or else an
-// open job that has it, or else the last job that had a run on it. host is empty for the ID of a
-// job. An unknown name is [lifecycle.NotFound].
+// Locate resolves a name that a user typed to a job. The name is the ID of a job or a single run, the ID of one host's run, or a host name. For a host, Locate prefers the job that is running on it, then an open job that includes it, then the last job that ran on it. The host result is empty if name is the ID of a job. An unknown name is [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
 	id, host, err = s.locateJob(ctx, name)
 	return id, host, lifecycle.Wrap(err, "job.Locate", "")

@@ -11,12 +11,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// Serve drives every open job that no other process drives, until ctx ends or the channel of
-// [lifecycle.WithStop] is closed, and then returns nil. A job of this process starts at once, others
-// within Poll. Several processes can serve one journal: when one dies, another takes its jobs over.
-// Of single runs, Serve ends those that were canceled, and leaves the others alone.
-// A job that cannot be driven is reported to the observers, and the other jobs go on. Serve returns
-// an error only if it drives nothing, and the journal fails with an error that is not temporary.
+// Serve drives every open job that has no other driver. Serve returns nil when ctx ends or the channel of [lifecycle.WithStop] is closed. A job that this process submits starts at once, and other jobs start within PollInterval. Several processes can serve one journal: when one dies, another takes over its jobs. Serve also ends single runs that were canceled, and ignores other single runs.
+//
+// A job that cannot be driven is reported to the observers, and the other jobs continue. Serve returns an error only if the journal fails permanently while no job is running.
 func (s *Service) Serve(ctx context.Context) error {
 	c := s.runConfig()
 	srv := jobServer{
@@ -50,7 +47,7 @@ func isClosed(stop <-chan struct{}) bool {
 	}
 }
 
-// jobServer is one call of Serve.
+// jobServer is the state of one call of Serve.
 type jobServer struct {
 	*Service
 	observers *guard.Observers[lifecycle.Event]
@@ -122,7 +119,7 @@ func (s *jobServer) isCanceled(ctx context.Context, run string) bool {
 func (s *jobServer) serveJob(ctx context.Context, id string) {
 	err := s.driveJobOrRun(ctx, id)
 	if ctx.Err() == nil && !isDrivenElsewhere(err, id) {
-		if lifecycle.StateOf(err) != "" { // the job's own events have told its end
+		if lifecycle.StateOf(err) != "" { // the job's own events have reported its end
 			err = nil
 		}
 		s.reportError(id, err)
@@ -132,7 +129,7 @@ func (s *jobServer) serveJob(ctx context.Context, id string) {
 	s.mu.Unlock()
 }
 
-// reportError tells the observers of an error, unless it is the same as the last one of that job.
+// reportError sends an error to the observers, unless it repeats the job's previous error.
 func (s *jobServer) reportError(id string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -15,12 +15,13 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-// Service admits, drives and shows the jobs of one journal. Make one with [New], and set the fields
-// before the first call. The methods are safe for concurrent use, also by several processes.
+// Service admits, runs and reports the jobs of one journal. Create a Service with [New], and set its fields before the first call. The methods are safe for concurrent use, also by several processes.
+//
+// Controls such as Pause, Hold and Cancel are durable when they return. They take effect within one polling interval of the process that drives the job.
 type Service struct {
-	// Poll is the polling interval of Serve and Watch. Default: [rollout.DefaultPoll].
+	// PollInterval is the polling interval of Serve and Watch. Default: [rollout.DefaultPollInterval].
 	Poll time.Duration
-	// Keep is the time for which Serve keeps ended jobs and runs. Default: for ever.
+	// Retention is how long Serve keeps ended jobs and runs; see [lifecycle.Prune]. Default: forever.
 	Keep time.Duration
 
 	journal   lifecycle.Journal
@@ -30,9 +31,7 @@ type Service struct {
 	admitting chan struct{} // a send takes the admission lock of this process, a receive frees it
 }
 
-// New returns a service for jobs of these kinds. A nil journal is one in memory: its jobs end with
-// the process. A service shows and cancels jobs of other kinds too. Of two kinds with one name, the
-// first is used.
+// New returns a service for jobs of the given kinds. If j is nil, the service uses a journal in memory, and its jobs are lost when the process ends. The service can also show and cancel jobs of other kinds. If two kinds have the same name, the first wins.
 func New(j lifecycle.Journal, kinds ...Kind) *Service {
 	if j == nil {
 		j = journal.NewMemory()
@@ -42,9 +41,7 @@ func New(j lifecycle.Journal, kinds ...Kind) *Service {
 	}
 }
 
-// With returns a service for the same jobs with further options for its records and runs, such as
-// [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop]. [lifecycle.WithJournal]
-// is ignored.
+// With returns a copy of the service that applies additional options to its records and runs, such as [lifecycle.WithActor], [lifecycle.WithObserver] and [lifecycle.WithStop]. [lifecycle.WithJournal] is ignored.
 func (s *Service) With(opts ...lifecycle.Option) *Service {
 	with := *s
 	with.options = slices.Concat(s.options, opts)
@@ -64,7 +61,7 @@ func (s *Service) pollInterval() time.Duration {
 	return rollout.DefaultPoll
 }
 
-// Accepts reports whether the service has the kind of a spec.
+// Accepts reports whether the service is configured for the spec's kind.
 func (s *Service) Accepts(spec Spec) bool {
 	_, err := s.findKind(spec.JobKind())
 	return err == nil
@@ -80,16 +77,13 @@ func (s *Service) findKind(name string) (Kind, error) {
 	return Kind{}, lifecycle.NotFound.Errorf("this program is not configured for jobs of the kind %q", name)
 }
 
-// Option changes what [Service.Submit] and [Service.Run] record.
+// Option configures [Service.Submit] and [Service.Run].
 type Option func(*submitRequest)
 
-// WithLabels gives a new job labels, by which [Service.List] can find it.
+// WithLabels sets the labels of a new job, by which [Service.List] can filter. Default: none.
 func WithLabels(labels map[string]string) Option { return func(r *submitRequest) { r.labels = labels } }
 
-// WithID sets the ID of the job. If that job exists with an equal spec, it is used, whatever its
-// state; with another spec, the error is a [lifecycle.Conflict].
-// So a program that is started again continues its job. A request with an ID joins
-// no other job. Default: a new ID.
+// WithID sets the ID of the job, so that a restarted program continues its job. If a job with this ID and an equal spec exists, that job is used, whatever its state. If its spec differs, the error is a [lifecycle.Conflict]. A request with an ID never joins a job with another ID. Default: a new ID.
 func WithID(id string) Option { return func(r *submitRequest) { r.id = id } }
 
 type submitRequest struct {
@@ -167,7 +161,7 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, err
 		}
 	}
 	r, err := s.resolveRequest(ctx, req)
-	if err != nil { // the work of an equal job may be the reason
+	if err != nil { // an equal job that is running may have caused the error
 		if open, unread := readOpenWork(ctx, s.journal); unread == nil && req.id == "" {
 			if twin := open.findEqualJob(req.kind, req.spec); twin != "" {
 				return twin, nil
@@ -212,8 +206,7 @@ func (s *Service) hasEqualSpec(ctx context.Context, j rollout.Job, req submitReq
 	return err == nil && bytes.Equal(j.Args, r.Job.Args)
 }
 
-// Run is [Service.Submit] and then [Service.Drive]. While another process drives the job, Run waits
-// for the job's end, and takes the job over if that process dies.
+// Run calls [Service.Submit] and then [Service.Drive]. While another process drives the job, Run waits for the job to end, and takes over if that process dies.
 func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 	id, err := s.Submit(ctx, spec, opts...)
 	for err == nil {

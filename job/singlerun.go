@@ -18,7 +18,7 @@ func RunPlan(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) e
 		return lifecycle.Run(ctx, p, opts...)
 	}
 	config, wanted := lifecycle.NewConfig(opts...), claimSet{id: p.ID, claims: []string{p.Target}}
-	// Without this first look, the record of a run that is about to be refused could halt its rival.
+	// Without this early check, the record of a run that is about to be refused could halt the competing job.
 	if err := checkAdmission(ctx, config, wanted); err != nil {
 		return lifecycle.Wrap(&lifecycle.StateError{State: lifecycle.Refused, Err: err}, "job.RunPlan", p.Target)
 	}
@@ -46,12 +46,11 @@ func ResumePlan(ctx context.Context, id string, planner lifecycle.Planner, opts 
 	}, opts...)
 }
 
-// withAdmission returns a copy of p that looks for rivals before its first step, when its own record
-// is durable.
+// withAdmission returns a copy of p that checks for conflicts before its first step, when its own record is durable.
 func withAdmission(p *lifecycle.Plan, config lifecycle.Config, wanted claimSet) *lifecycle.Plan {
 	guarded, isAdmitted := *p, false
 	guarded.Steps = slices.Clone(p.Steps)
-	for i, step := range p.Steps { // any step may be the first that is not in place already
+	for i, step := range p.Steps { // earlier steps may be skipped as already done
 		guarded.Steps[i].Before = func(ctx context.Context) error {
 			if !isAdmitted {
 				if err := checkAdmission(ctx, config, wanted); err != nil {

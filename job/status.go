@@ -16,29 +16,26 @@ import (
 // Status is the state of a job of any kind. A single run is shown as a job with one host, the kind
 // of its plan, and no Spec.
 type Status struct {
-	ID      string            `json:"id,omitempty"` // a dry run has none
+	ID      string            `json:"id,omitempty"` // empty in a dry run
 	Kind    string            `json:"kind"`
 	Spec    json.RawMessage   `json:"spec,omitempty"` // see [SpecOf]
 	Facts   json.RawMessage   `json:"-"`              // see [Definition]
 	Labels  map[string]string `json:"labels,omitempty"`
 	State   lifecycle.State   `json:"state"`
-	Message string            `json:"message,omitempty"` // how the job ended
-	Actor   string            `json:"actor,omitempty"`   // on whose behalf it was submitted
+	Message string            `json:"message,omitempty"` // why the job ended
+	Actor   string            `json:"actor,omitempty"`   // the user or program that submitted the job
 	Began   time.Time         `json:"began,omitzero"`
-	Last    time.Time         `json:"last,omitzero"` // of the last record
+	Last    time.Time         `json:"last,omitzero"` // time of the last record
 	Policy  rollout.Policy    `json:"policy,omitzero"`
 
-	Paused   string `json:"paused,omitempty"`   // by whom and why
-	Canceled string `json:"canceled,omitempty"` // by whom and why
+	Paused   string `json:"paused,omitempty"`   // who paused the job, and why
+	Canceled string `json:"canceled,omitempty"` // who canceled the job, and why
 	Halted   string `json:"halted,omitempty"`   // why the policy starts no further host
 
-	// Driver is the process that last drove an open job; it may have died.
-	// WaitsFor tells why an open job starts no further host, unless running hosts are the only
-	// reason. [Service.Describe] sets both, and [Service.List] sets Driver.
+	// Driver is the process that last drove an open job; the process may have died. WaitReason explains why an open job starts no further host, and is empty if the job only waits for running hosts. [Service.Describe] sets both fields, and [Service.List] sets Driver.
 	Driver   string `json:"driver,omitempty"`
 	WaitsFor string `json:"waitsFor,omitempty"`
-	// NeedsHandover reports that this process must not work on the job's next host, and can do nothing
-	// else for the job: see [rollout.Rollout.CheckDriver]. Only [Service.Describe] sets it.
+	// NeedsHandover reports that the job can only continue in another process, because this process must not work on the next host: see [rollout.Rollout.CheckDriver]. Only [Service.Describe] sets the field.
 	NeedsHandover bool `json:"needsHandover,omitempty"`
 
 	Hosts []HostStatus `json:"hosts"` // in the order in which they start
@@ -52,7 +49,7 @@ type HostStatus struct {
 	Group    string         `json:"group,omitempty"`
 	Run      string         `json:"run,omitempty"` // ID of the host's last run, once the host was started
 	State    HostState      `json:"state"`
-	Kind     lifecycle.Kind `json:"errorKind,omitempty"` // of its failure
+	Kind     lifecycle.Kind `json:"errorKind,omitempty"` // set if the host has failed
 	Message  string         `json:"message,omitempty"`   // the failure, or who held or skipped the host
 	Attempts int            `json:"attempts,omitempty"`
 	Started  time.Time      `json:"started,omitzero"`
@@ -69,11 +66,11 @@ type HostStatus struct {
 // HostState is the progress of a job on one host.
 type HostState string
 
-// The states of a host. From Done on, they are the final states of a run; see [lifecycle.State].
+// The states of a host. From HostDone on, the values are the final states of a run; see [lifecycle.State].
 const (
 	Waiting    HostState = "waiting"
 	Held       HostState = "held"
-	Running    HostState = "running" // begun, also while no process drives the job
+	Running    HostState = "running" // started and not ended, even if no process drives the job
 	Skipped    HostState = "skipped"
 	Done       HostState = "done"
 	Refused    HostState = "refused" // nothing was changed
@@ -88,10 +85,7 @@ func (s HostState) IsFailure() bool {
 	return !slices.Contains([]HostState{Waiting, Held, Running, Skipped, Done}, s)
 }
 
-// Err returns the failure of the first failed host, also if the policy accepts it, or else the
-// reason why the job has ended without being done. The error has a [lifecycle.StateError] with the
-// state of that host or of the job. Of a dry run, Err also returns the first step that would be
-// refused. Err returns nil for all other jobs.
+// Err returns the error of the first failed host, even if the policy tolerates the failure. If no host has failed, Err returns the reason why the job ended without being done. The error has a [lifecycle.StateError] with the state of the host or of the job. For a dry run, Err also reports the first step that would be refused. In all other cases, Err returns nil.
 func (s Status) Err() error {
 	hasCause := slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State.IsFailure() && h.State != Canceled })
 	for _, h := range s.Hosts {
@@ -181,8 +175,7 @@ func (s *Service) getSingleRunStatus(ctx context.Context, id string) (Status, er
 	}, nil
 }
 
-// Describe is [Service.Get] with the steps of each host, Driver and WaitsFor. Describe reads one run
-// for each started host, and asks the cluster for at most 5 seconds which hosts are out of service.
+// Describe is [Service.Get] plus the steps of each host, Driver and WaitReason. Describe reads one run for each started host, and spends at most 5 seconds asking the cluster which hosts are out of service.
 func (s *Service) Describe(ctx context.Context, id string) (Status, error) {
 	status, err := s.describeJob(ctx, id)
 	return status, lifecycle.Wrap(err, "job.Describe", "")
@@ -244,7 +237,7 @@ func (h *HostStatus) setSteps(steps []lifecycle.StepStatus) {
 	}
 }
 
-// setWaitReason sets WaitsFor and NeedsHandover.
+// setWaitReason sets WaitReason and NeedsHandover.
 func (s *Service) setWaitReason(ctx context.Context, status *Status) error {
 	j, err := rollout.Load(ctx, s.journal, status.ID)
 	if err != nil || j.State != lifecycle.Open {
@@ -274,9 +267,7 @@ func (s *Service) setWaitReason(ctx context.Context, status *Status) error {
 	return nil
 }
 
-// Watch calls f with the result of [Service.Get] now and after each change of the job, until the
-// job has ended or f returns an error. The steps of hosts are no changes of the job. Temporary
-// failures of the journal are retried until ctx ends.
+// Watch calls f with the result of [Service.Get], at once and after each change of the job, until the job has ended or f returns an error. Progress between the steps of a host does not count as a change. Temporary failures of the journal are retried until ctx ends.
 func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) error {
 	var last Status
 	var seen int64
@@ -305,7 +296,7 @@ func isUnchanged(a, b Status) bool {
 		slices.EqualFunc(a.Hosts, b.Hosts, isSameHost)
 }
 
-// Wait returns the state of a job once it has ended; see [Status.Err]. Wait does not drive the job.
+// Wait blocks until a job has ended, and returns its state; see [Status.Err]. Wait does not drive the job.
 func (s *Service) Wait(ctx context.Context, id string) (last Status, err error) {
 	err = s.Watch(ctx, id, func(status Status) error {
 		last = status

@@ -94,7 +94,7 @@ type driverInfo struct {
 	Since  time.Time `json:"since"`
 }
 
-// Acquire makes owner the driver of target, as [lifecycle.Journal] says. The epoch is durable when it returns.
+// Acquire implements [lifecycle.Journal]. The epoch is durable when Acquire returns.
 func (j *Dir) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	lease, err := j.acquireLease(ctx, target, run, owner)
 	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetHost(target))
@@ -149,8 +149,7 @@ func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ li
 	return l.Lease, nil
 }
 
-// prepareDirs makes the directories that a lease of target needs. If the journal's directory was replaced since the first lease,
-// prepareDirs refuses: a run in the old directory would start a second time in the new one.
+// prepareDirs creates the directories that a lease of target needs. prepareDirs fails if the journal's directory was replaced since the first lease: a run in the old directory would start a second time in the new one.
 func (j *Dir) prepareDirs(target string) error {
 	j.mu.Lock()
 	home := j.rootDir
@@ -182,9 +181,7 @@ func (j *Dir) errReplaced(name string) error {
 // acquireTimeout limits the wait for other processes that acquire the same target at the same time.
 const acquireTimeout = time.Second
 
-// lockAcquireGate waits until no other process is acquiring the target, and locks the file "door". Only the process that holds the door
-// tries the target's lock. If that lock is taken, its holder is therefore a driver, named in the driver file, and not another
-// attempt that is about to be refused.
+// lockAcquireGate waits until no other process is acquiring the target, and locks the file "door". Only the process that has this gate tries the target's lock. So if the target's lock is taken, its holder is the driver named in the driver file, and not another attempt that is about to be refused.
 func (j *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) {
 	name := j.targetFile(target, "door")
 	door, err := j.waitForLock(ctx, name, os.O_RDWR, acquireTimeout)
@@ -335,9 +332,7 @@ func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
 	return who, nil
 }
 
-// Append writes rec after the run's last record and makes it durable, as [lifecycle.Journal] says. When the disk is full, Append
-// removes the partial record, and the error is [lifecycle.Unavailable]. When the removal or fsync fails, the error is
-// [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume the run.
+// Append implements [lifecycle.Journal]. If the disk is full, Append removes the partial record, and the error is [lifecycle.Unavailable]. If the removal or fsync fails, the error is [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume the run.
 func (j *Dir) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
 }
@@ -361,10 +356,10 @@ func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifec
 	})
 }
 
-// Holds returns nil if Append would accept the lease now, as [lifecycle.Journal] says.
+// CheckLease implements [lifecycle.Journal].
 func (j *Dir) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	err := j.withLease(ctx, lease, func(*dirLease) error { return nil })
-	return lifecycle.Wrap(err, "journal.Holds", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetHost(lease.Target))
 }
 
 // withLease calls f if the lease is valid. The lease cannot be released during the call.
@@ -484,7 +479,7 @@ func (j *Dir) findHeldLease(lease lifecycle.Lease) *dirLease {
 	return nil
 }
 
-// Records returns the records of run, as [lifecycle.Journal] says.
+// Records implements [lifecycle.Journal].
 func (j *Dir) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := j.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "journal.Records", "")
@@ -501,7 +496,7 @@ func (j *Dir) readRecords(ctx context.Context, run string) ([]lifecycle.Record, 
 	return recs, err
 }
 
-// readRun returns no records for a run that was never begun, and the sound ones of a damaged run.
+// readRun returns the records of a run. A run that never began has none. For a corrupt run, the intact records come with the error.
 func (j *Dir) readRun(run string) ([]lifecycle.Record, int64, error) {
 	data, err := j.readFile(j.runFile(run))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -23,7 +23,7 @@ type fileSystem interface {
 
 type file interface {
 	io.ReadWriteCloser
-	// InPlace reports whether the file's name still leads to this file.
+	// InPlace reports whether the file's name still refers to this file.
 	InPlace() bool
 	Truncate(size int64) error
 	Sync() error
@@ -54,7 +54,7 @@ func (osFS) OpenLocked(name string, flag int) (file, error) {
 		if file := (lockedFile{osFile{f}}); file.InPlace() {
 			return file, nil
 		}
-		_ = f.Close() // somebody removed the file in between: the lock is worthless
+		_ = f.Close() // the file was removed meanwhile, so its lock excludes nobody
 	}
 	return nil, errFileLocked
 }

@@ -44,8 +44,7 @@ func kindEntryName(h lifecycle.Head) string { return h.Began.UTC().Format(entryT
 
 func runOfKindEntry(entry string) string { return entry[min(len(entry), len(entryTimeLayout)):] }
 
-// isKindEntryOf tells a run's entry from a stale one of an earlier run with the same ID. Without a
-// readable first record, the ID must suffice.
+// isKindEntryOf distinguishes a run's entry from a stale entry of an earlier run with the same ID. Without a readable first record, only the ID is compared.
 func isKindEntryOf(entry string, h lifecycle.Head) bool {
 	return runOfKindEntry(entry) == h.Run && (h.Rev == 0 || entry == kindEntryName(h))
 }
@@ -141,8 +140,7 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 	return j.ioError("nothing was started", err)
 }
 
-// Find returns the runs that match q, as [lifecycle.Journal] says. With Open or Target, Find reads
-// only the open runs, or those of the target. With Kind, Find stops reading at the limit.
+// Find implements [lifecycle.Journal]. With Open or Target, Find reads only the open runs, or those of the target. With Kind, Find stops reading at the limit.
 func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
 	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.Wrap(err, "journal.Find", "")
@@ -260,7 +258,7 @@ func (j *Dir) readSummaries(ctx context.Context, runs []string, q lifecycle.Quer
 	return heads, nil
 }
 
-// readSummary reports damage in the head, and failures of the file system as an error.
+// readSummary reports corruption in the summary's Err, and failures of the file system as an error.
 func (j *Dir) readSummary(run string) (lifecycle.Head, error) {
 	recs, _, err := j.readRun(run)
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.Precondition {
@@ -286,8 +284,7 @@ func (j *Dir) readSummary(run string) (lifecycle.Head, error) {
 	return h, nil
 }
 
-// Remove removes an ended run, as [lifecycle.Journal] says. After a crash, the run has either all
-// its records or none.
+// Remove implements [lifecycle.Journal]. After a crash, the run has either all its records or none.
 func (j *Dir) Remove(ctx context.Context, h lifecycle.Head) error {
 	return lifecycle.Wrap(j.removeRun(ctx, h), "journal.Remove", "")
 }
@@ -300,7 +297,7 @@ func (j *Dir) removeRun(ctx context.Context, h lifecycle.Head) error {
 	if recs[0].Plan == nil {
 		return lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", j.runFile(h.Run), newCorruptionError("it has no plan"))
 	}
-	// Nobody can continue the run during the removal, because Acquire needs the door.
+	// No process can continue the run during the removal, because Acquire needs the same gate.
 	door, err := j.lockAcquireGate(ctx, recs[0].Plan.LeaseTarget())
 	if err != nil {
 		return err

@@ -17,13 +17,13 @@ import (
 // MovedFile is the file in a journal's directory that marks the journal as moved.
 const MovedFile = "moved"
 
-// MovedError is the cause of each refusal of a journal that was moved. Its Kind is [lifecycle.Precondition].
+// MovedError is the cause of every error of a journal that was moved. Its Kind is [lifecycle.Precondition].
 type MovedError struct {
 	To   string    `json:"to"`   // as given to [Dir.Move]
-	Time time.Time `json:"time"` // of the first attempt; it identifies the move
+	Time time.Time `json:"time"` // time of the first attempt; identifies the move
 }
 
-// Error names the new place.
+// Error names the new location.
 func (e *MovedError) Error() string {
 	return fmt.Sprintf("the journal was moved to %s at %s; work there", e.To, e.Time.Format(time.RFC3339))
 }
@@ -66,7 +66,7 @@ func (j *Dir) moveJournal(ctx context.Context, to string, transfer func(context.
 	if err := cmp.Or(j.checkPath(), ctx.Err()); err != nil {
 		return err
 	}
-	const lockTarget = "journal_move" // no name of a host has an underscore
+	const lockTarget = "journal_move" // cannot collide: host names have no underscore
 	if err := j.makeDirs(filepath.Join("targets", lockTarget)); err != nil {
 		return err
 	}

@@ -18,8 +18,7 @@ import (
 // signalTimeout limits the wait for another process that is writing a request about the same run, which usually takes milliseconds.
 const signalTimeout = 10 * time.Second
 
-// Signal records a request about run durably, as [lifecycle.Journal] says, and needs no lease. An unknown run is
-// [lifecycle.NotFound].
+// Signal implements [lifecycle.Journal].
 func (j *Dir) Signal(ctx context.Context, run string, req lifecycle.Request) error {
 	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "journal.Signal", "")
 }
@@ -90,7 +89,7 @@ func (j *Dir) errRequestOutcomeUnknown(run string, err error) error {
 		j.requestFile(run), err)
 }
 
-// Signals returns the requests about run, oldest first.
+// Signals implements [lifecycle.Journal].
 func (j *Dir) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	reqs, err := j.readRequests(ctx, run)
 	return reqs, lifecycle.Wrap(err, "journal.Signals", "")

@@ -35,7 +35,7 @@ func lineChecksum(payload []byte) string {
 	return fmt.Sprintf("%08x ", crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// verifyLine returns the JSON of a line without its newline, and whether the checksum is right.
+// verifyLine returns the JSON of a line without its newline, and whether the checksum matches.
 func verifyLine(line []byte) ([]byte, bool) {
 	if len(line) < checksumLen {
 		return nil, false
@@ -66,8 +66,7 @@ func parseLines(file string, data []byte, each func(n int64, payload []byte) err
 	return size, nil
 }
 
-// hasLostNewline reports whether other bytes follow a complete record in line. Such a record had a newline once, so it was
-// acknowledged and must not be dropped. Zeros are no such bytes: a crash leaves them in place of a newline.
+// hasLostNewline reports whether other bytes follow a complete record in line. Such a record once had a newline, so it was acknowledged and must not be dropped. Trailing zeros do not count: a crash leaves them in place of a newline.
 func hasLostNewline(line []byte) bool {
 	if len(line) < checksumLen {
 		return false

@@ -40,11 +40,11 @@ type memRun struct {
 
 // memTarget is a target and its driver. Only the last run of a target can be open.
 type memTarget struct {
-	driver *Controller // the driver, or nil
+	driver *Controller // nil if the target has no driver
 	last   lifecycle.Lease
 }
 
-// Controller stands for one process that uses a [Memory]: see [Memory.Controller]. A Controller is safe for concurrent use.
+// Controller simulates one process that uses a [Memory]: see [Memory.Controller]. A Controller is safe for concurrent use.
 type Controller struct {
 	store *Memory
 	owner string
@@ -83,7 +83,7 @@ func (c *Controller) Kill() {
 	c.dropLocks()
 }
 
-// Expire ends c's leases while c lives, as a long pause of the process would. c's next Append fails with [lifecycle.Conflict].
+// Expire ends c's leases without killing c, as a long pause of the process would. The next Append of c fails with [lifecycle.Conflict].
 func (c *Controller) Expire() {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
@@ -99,7 +99,7 @@ func (c *Controller) dropLocks() {
 	}
 }
 
-// Acquire makes owner the driver of target, as [lifecycle.Journal] says.
+// Acquire implements [lifecycle.Journal].
 func (c *Controller) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	lease, err := c.acquireLease(ctx, target, run, cmp.Or(owner, c.owner))
 	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetHost(target))
@@ -152,7 +152,7 @@ func (c *Controller) lockStore() (*Memory, error) {
 	return m, nil
 }
 
-// Append writes rec after the run's last record, as [lifecycle.Journal] says.
+// Append implements [lifecycle.Journal].
 func (c *Controller) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
 }
@@ -247,7 +247,7 @@ func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 	return nil
 }
 
-// Records returns the records of run, as [lifecycle.Journal] says.
+// Records implements [lifecycle.Journal].
 func (c *Controller) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := c.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "journal.Records", "")
@@ -278,7 +278,7 @@ func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 	return *r, nil
 }
 
-// Holds returns nil if Append would accept the lease now, as [lifecycle.Journal] says.
+// CheckLease implements [lifecycle.Journal].
 func (c *Controller) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	err := c.withStore(ctx.Err(), func(m *Memory) error {
 		if m.targets[lease.Target] != (memTarget{c, lease}) {
@@ -286,10 +286,10 @@ func (c *Controller) Holds(ctx context.Context, lease lifecycle.Lease) error {
 		}
 		return nil
 	})
-	return lifecycle.Wrap(err, "journal.Holds", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetHost(lease.Target))
 }
 
-// withStore calls f with the store locked, unless the call's arguments were refused.
+// withStore calls f with the store locked. A refusal that is not nil is returned instead.
 func (c *Controller) withStore(refusal error, f func(*Memory) error) error {
 	if refusal != nil {
 		return refusal
@@ -302,7 +302,7 @@ func (c *Controller) withStore(refusal error, f func(*Memory) error) error {
 	return f(m)
 }
 
-// Find returns the runs that match q, as [lifecycle.Journal] says.
+// Find implements [lifecycle.Journal].
 func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.Head, err error) {
 	err = c.withStore(contract.CheckQuery(ctx, q), func(m *Memory) error {
 		var matches []lifecycle.Head
@@ -332,7 +332,7 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 	return heads, lifecycle.Wrap(err, "journal.Find", "")
 }
 
-// Remove removes an ended run, as [lifecycle.Journal] says.
+// Remove implements [lifecycle.Journal].
 func (c *Controller) Remove(ctx context.Context, h lifecycle.Head) error {
 	err := c.withStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
 		r := m.runs[h.Run]
@@ -353,7 +353,7 @@ func (c *Controller) Remove(ctx context.Context, h lifecycle.Head) error {
 	return lifecycle.Wrap(err, "journal.Remove", "")
 }
 
-// Wait waits for a change, as [lifecycle.Journal] says, and does not poll.
+// Wait implements [lifecycle.Journal] without polling.
 func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, changed := seen, make(chan struct{})
 	err := c.withStore(contract.CheckWait(ctx, run), func(m *Memory) error {
@@ -384,7 +384,7 @@ func (m *Memory) wakeWaiters(run string) {
 	}
 }
 
-// Signal records a request about run, as [lifecycle.Journal] says. An unknown run is [lifecycle.NotFound].
+// Signal implements [lifecycle.Journal].
 func (c *Controller) Signal(ctx context.Context, run string, req lifecycle.Request) error {
 	return lifecycle.Wrap(c.appendRequest(ctx, run, req), "journal.Signal", "")
 }
@@ -411,7 +411,7 @@ func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycl
 	return nil
 }
 
-// Signals returns the requests about run, oldest first.
+// Signals implements [lifecycle.Journal].
 func (c *Controller) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	reqs, err := c.readRequests(ctx, run)
 	return reqs, lifecycle.Wrap(err, "journal.Signals", "")
@@ -455,7 +455,7 @@ func (m *Memory) Records(ctx context.Context, run string) ([]lifecycle.Record, e
 	return m.ownController().Records(ctx, run)
 }
 
-// Holds is [Controller.Holds] of the journal's own controller.
+// CheckLease is [Controller.CheckLease] of the journal's own controller.
 func (m *Memory) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	return m.ownController().Holds(ctx, lease)
 }

@@ -17,12 +17,12 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// The programs that a session brings are in this folder of its own, by the name of the plug-in.
+// programsDir is the subdirectory of a session's downloads that holds its unpacked plug-ins.
 const programsDir = ".plugins"
 
 const maxProgramBytes = 256 << 20 // bytes of each program
 
-// allowsArchivePlugin reports whether the session can bring a plug-in of that name: in an archive whose content is pinned.
+// allowsArchivePlugin reports whether the session may supply the named plug-in in a pinned archive.
 func (c Config) allowsArchivePlugin(m Session, plugin string) bool {
 	return c.ArchivePlugins && lifecycle.CheckName(plugin) == nil && slices.ContainsFunc(m.Download, func(text string) bool {
 		d, err := parseDownload(text)
@@ -34,7 +34,7 @@ func (d download) isPinnedArchive() bool {
 	return d.sha256 != "" && (strings.HasSuffix(d.name, ".tar.gz") || strings.HasSuffix(d.name, ".tgz"))
 }
 
-// findPlugin returns a plug-in of the service or, where there is none, one that the session brings.
+// findPlugin returns a configured plug-in or, failing that, one from the session's archives.
 func (t sessionRun) findPlugin(name string) (Plugin, bool) {
 	p, known := t.Plugins[name]
 	if !known && t.allowsArchivePlugin(t.Session, name) {
@@ -43,14 +43,14 @@ func (t sessionRun) findPlugin(name string) (Plugin, bool) {
 	return p, known
 }
 
-// unpackPlugins takes the programs that the session's actions need out of its archives.
+// unpackPlugins extracts the programs that the session's actions need from its archives.
 func (t sessionRun) unpackPlugins() error {
 	for _, a := range t.Session.Actions {
 		if _, known := t.Plugins[a.Plugin]; known {
 			continue
 		}
 		if err := t.unpackProgram(a.Plugin); err != nil {
-			return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "the plug-in %s cannot be taken from the session's archives: %w", a.Plugin, err)
+			return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "cannot extract the plug-in %s from the session's archives: %w", a.Plugin, err)
 		}
 	}
 	return nil
@@ -72,7 +72,7 @@ func (t sessionRun) unpackProgram(name string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "", "", "no archive with a pinned SHA-256 has an executable file of that name")
 }
 
-// extractExecutable writes the executable file of that name, which can be in any folder of the archive, into a folder: whole or not at all.
+// extractExecutable atomically writes the named executable file, from any directory of the archive, into a directory.
 func extractExecutable(archive, name, into string) error {
 	f, err := os.Open(archive)
 	if err != nil {

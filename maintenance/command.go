@@ -138,8 +138,7 @@ func (c commandAction) run(ctx context.Context) error {
 	return c.verifyAttempt(ctx, scriptAttempt{number: before.number + 1, restarted: true}) // status 0, but the record is lost
 }
 
-// waitForAttempt waits until the plug-in does not run on the host, and returns the last attempt. A
-// host that restarts may refuse logins and kill commands.
+// waitForAttempt waits until the plug-in is not running on the host, and returns the last attempt. A restarting host may refuse logins and kill commands.
 func (c commandAction) waitForAttempt(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
 	read := lifecycle.Command{
 		Name: "maintenance-status", Script: statusScript, Args: []string{c.pluginDir(), url.PathEscape(c.Session)}, Reads: true,

@@ -23,9 +23,9 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-// Source fetches the content of a URL. bootsrv.URLSource does, from the hosts that it is allowed to ask.
+// Source fetches the content of a URL. bootsrv.URLSource implements Source for a list of allowed hosts.
 type Source interface {
-	// Copy writes the content to w: at most limit bytes, else it fails.
+	// Copy writes the content to w, and fails if the content exceeds limit bytes.
 	Copy(ctx context.Context, url string, w io.Writer, limit int64) error
 }
 
@@ -38,7 +38,7 @@ const (
 // download is a file to be fetched.
 type download struct {
 	url    string // without the pin
-	name   string // in the session's folder
+	name   string // file name in the session's directory
 	sha256 string // empty: not pinned
 }
 
@@ -88,7 +88,7 @@ func (c Config) checkDownloads(list []string) error {
 	return nil
 }
 
-// sessionDirPrefix begins the names of the sessions' folders: nothing else in Config.Folder is touched.
+// sessionDirPrefix begins the names of the sessions' directories. Nothing else in Config.DownloadDir is touched.
 const sessionDirPrefix = "maintenance-"
 
 func (c Config) sessionDir(session string) string {
@@ -109,14 +109,13 @@ func (t sessionRun) downloadStep() lifecycle.Step {
 	}
 }
 
-// downloadState tells whether this process has the downloads of a session.
+// downloadState records whether this process has the downloads of a session.
 type downloadState struct {
 	fetching   chan struct{} // a send takes the lock, a receive frees it
 	isComplete bool
 }
 
-// fetchAllDownloads completes the session's folder, and returns the sums as "name#sha256=hex", with spaces
-// between them. wantSum returns the SHA-256 that a file must have, or "" for any.
+// fetchAllDownloads fetches the missing files, and returns all checksums as "name#sha256=hex", separated by spaces. wantSum returns the SHA-256 that a file must have, or "" for any.
 func (t sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download) (string, error)) (string, error) {
 	var sums []string
 	for _, text := range t.Session.Download {
@@ -137,8 +136,7 @@ func (t sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download
 
 func (d download) checksumPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
 
-// withDownloads makes a step complete the session's folder first, because another controller may
-// have run the download step.
+// withDownloads makes a step fetch missing downloads first, because another controller may have run the download step.
 func (t sessionRun) withDownloads(s lifecycle.Step) lifecycle.Step {
 	timeout := cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout)
 	wrap := func(f func(context.Context) error) func(context.Context) error {
@@ -167,7 +165,7 @@ func (t sessionRun) withDownloads(s lifecycle.Step) lifecycle.Step {
 	return s
 }
 
-// fetchMissingDownloads fetches the files that this process lacks, with the content that the download step got.
+// fetchMissingDownloads fetches the files that this process lacks, and requires the checksums that the download step recorded.
 func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	select {
 	case t.local.fetching <- struct{}{}:
@@ -213,7 +211,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 	return nil, err
 }
 
-// fetchDownload puts a file into the session's folder, whole or not at all, and returns its SHA-256.
+// fetchDownload atomically writes a file into the session's directory, and returns its SHA-256.
 func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, error) {
 	folder := t.sessionDir(t.ID)
 	if err := os.MkdirAll(folder, 0o700); err != nil {

@@ -10,27 +10,19 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Config has everything that sessions can name and use.
+// Config configures the plug-ins, workflows and downloads that sessions can use. Site is required.
 type Config struct {
 	Site *ncn.Site
 	// Plugins are the actions that a session can name.
 	Plugins map[string]Plugin
-	// Workflows are those that a session can name besides "default", which is [ncn.OpMaintain]. Each is
-	// a spec without hosts whose Op takes a host out of service and returns it: maintain, reboot or
-	// rebuild. The host's actions run when it is drained, and before the reboot or the erasing.
+	// Workflows are the workflows that a session can name besides "default", which is [ncn.OpMaintain]. Each is a spec without hosts, whose Op is maintain, reboot or rebuild. A host's actions run after the drain, and before the reboot or the wipe.
 	Workflows map[string]ncn.Spec
-	// Width is the number of hosts that are maintained at once. Hosts that others took out of service
-	// count too. A session with several masters has the width 1. Default: 1.
+	// MaxConcurrent is the number of hosts that are maintained at once. Hosts that others took out of service count too. A session with several masters always takes one host at a time. Default: 1.
 	Width int
-	// Source fetches downloads into a folder of the session, in Folder. That folder is removed after
-	// the session is deleted or pruned. A process that takes a session over fetches the files
-	// again, and refuses other content than Site.Journal has recorded.
-	// Default: downloads are refused.
+	// Source fetches each session's downloads into a subdirectory of DownloadDir. The subdirectory is removed after the session is deleted or pruned. A process that takes over a session fetches the files again, and requires the checksums recorded in Site.Journal. Default: downloads are refused.
 	Source Source
 	Folder string
-	// ArchivePlugins lets a session bring plug-ins that are not in Plugins: executable files of that
-	// name in a download that ends in .tar.gz and is pinned by its SHA-256. Everyone who may create
-	// sessions can then run programs on the controller, as [Program] does.
+	// ArchivePlugins lets a session supply plug-ins that are not in Plugins. Such a plug-in is an executable file of that name in a download that ends in .tar.gz and is pinned by its SHA-256. Everyone who may create sessions can then run programs on the controller, as [Program] does. Default: false.
 	ArchivePlugins bool
 }
 
@@ -38,17 +30,14 @@ const defaultWorkflow = "default"
 
 // sessionFacts are read when a session is submitted.
 type sessionFacts struct {
-	Masters int `json:"masters,omitempty"` // among the hosts
+	Masters int `json:"masters,omitempty"` // number of masters among the hosts
 }
 
 // Kind returns the kind of job whose spec is a [Session]. The IDs of its jobs are UUIDs.
 //
-// A wrong session is refused as [lifecycle.Invalid], an unknown host as [lifecycle.NotFound]. Once
-// a host or an action has begun, [job.Service.Update] can change the hosts and the metadata, but not
-// the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
+// An invalid session is refused as [lifecycle.Invalid], an unknown host as [lifecycle.NotFound]. Once a host or an action has begun, [job.Service.Update] can change the hosts and the metadata, but not the workflow, the downloads or the names of the actions ([lifecycle.Precondition]).
 //
-// When a failed session is continued, each host goes on at the step that failed. Only a host whose
-// rebuild has failed gets a new plan. No action that has succeeded on a host is repeated.
+// When a failed session is continued, each host resumes at the step that failed. Only a host whose rebuild has failed gets a new plan. An action that has succeeded on a host is never repeated.
 func Kind(c Config) job.Kind {
 	var journal lifecycle.Journal
 	if c.Site != nil {
@@ -84,7 +73,7 @@ func hasSameSteps(a, b Session) bool {
 	return a.Workflow == b.Workflow && slices.Equal(a.Download, b.Download)
 }
 
-// The states of a session, in the words of Fenix.
+// The states of a session, as OpenStack Fenix names them.
 const (
 	StateWaiting  = "MAINTENANCE"          // before the first host
 	StateStarted  = "START_MAINTENANCE"    // hosts are maintained
@@ -93,7 +82,7 @@ const (
 	StateFailed   = "MAINTENANCE_FAILED" // also after a cancellation
 )
 
-// StateOf returns the state of a session's job in the words of Fenix.
+// StateOf returns the Fenix state of a session's job.
 func StateOf(s job.Status) string {
 	hasBegun := func(kind string) bool {
 		return slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool { return h.Group == kind && h.Attempts > 0 })
@@ -111,7 +100,7 @@ func StateOf(s job.Status) string {
 	return StateWaiting
 }
 
-// resolveSession checks a session, and gives its hosts the names that the inventory has for them.
+// resolveSession validates a session, and replaces its hosts by their names in the inventory.
 func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts, err error) {
 	if c.Site == nil || c.Site.Inventory == nil {
 		return f, lifecycle.Invalid.Errorf("maintenance.Config has no Site with an Inventory; set it")

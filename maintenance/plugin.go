@@ -13,37 +13,31 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Plugin gives an action its steps, which become part of the host's run. A step must not call a verb
-// of package ncn, because the run holds the host already: use [Operation].
+// Plugin supplies the steps of an action, which become part of the host's run. A step must not call an operation of package ncn, because the run has already locked the host: use [Operation] instead.
 type Plugin struct {
-	// Steps makes the steps of one action, without I/O, and makes the same steps again when the
-	// session is continued. Their IDs must differ from those of other plug-ins: begin with
-	// Task.Action.Plugin. In the run, each ID has the prefix "action-".
+	// Steps builds the steps of one action, without I/O, and must build the same steps when the session is continued. Begin their IDs with Task.Action.Plugin, so that they differ from those of other plug-ins. In the run, each ID has the prefix "action-".
 	Steps func(t Task) ([]lifecycle.Step, error)
 
 	operation *ncn.Spec
-	onHost    bool // it cannot be a pre or post action
+	onHost    bool // true if the plug-in cannot be a pre or post action
 }
 
-// Task is one action in its place.
+// Task is the input of a plug-in: one action of one session, on one host.
 type Task struct {
-	Session  string         // the ID
-	Host     ncn.Host       // without a name for pre and post actions
-	Action   Action         //
-	Metadata map[string]any // of the session
-	Folder   string         // of the session's downloads; there is none when the session has no downloads
+	Session  string         // the session's ID
+	Host     ncn.Host       // has no name for pre and post actions
+	Action   Action         // the action that names the plug-in
+	Metadata map[string]any // the session's metadata
+	Folder   string         // directory of the session's downloads; empty if the session has none
 }
 
-// actionTimeout bounds an action that works on a host: firmware may take long.
+// actionTimeout limits an action on a host. Firmware updates can take long.
 const actionTimeout = time.Hour
 
-// Operation returns a plug-in that reboots or rebuilds the host. The spec has no hosts, and the Op
-// [ncn.OpReboot] or [ncn.OpRebuild]. The operation takes the place of the workflow: actions with an
-// earlier name run before the reboot or the erasing, and the others afterwards. A session can have
-// one such plug-in.
+// Operation returns a plug-in that reboots or rebuilds the host. The spec must have no hosts, and the Op [ncn.OpReboot] or [ncn.OpRebuild]. The operation replaces the workflow: actions whose plug-in names sort earlier run before the reboot or the wipe, and the others afterwards. A session can have one such plug-in.
 func Operation(spec ncn.Spec) Plugin { return Plugin{operation: &spec, onHost: true} }
 
-// formatKeyValueLines returns the entries of a dictionary as key=value.
+// formatKeyValueLines returns the entries of a map as key=value, sorted by key.
 func formatKeyValueLines(entries map[string]any) ([]string, error) {
 	var all []string
 	for _, key := range slices.Sorted(maps.Keys(entries)) {
@@ -63,7 +57,7 @@ func formatKeyValueLines(entries map[string]any) ([]string, error) {
 	return all, nil
 }
 
-// newActionStep returns the step of an action that has only one. The step may be repeated.
+// newActionStep returns the idempotent step of an action that has only one step.
 func (t Task) newActionStep(do func(ctx context.Context) error) lifecycle.Step {
 	summary := "run the plug-in " + t.Action.Plugin
 	if t.Host.Name != "" {
@@ -78,7 +72,7 @@ func (t Task) newActionStep(do func(ctx context.Context) error) lifecycle.Step {
 		}}
 }
 
-// programInput is what programs are sent.
+// programInput is the JSON that a [Program] reads on standard input.
 type programInput struct {
 	Do       string         `json:"do"` // "run" or "check"
 	Key      string         `json:"key"`
@@ -97,12 +91,12 @@ func (t Task) encodeProgramInput(do string) ([]byte, error) {
 	return text, nil
 }
 
-// idempotencyKey names the action on the host, the same at each attempt.
+// idempotencyKey identifies the action on the host, and is the same for each attempt.
 func (t Task) idempotencyKey() string {
 	return strings.Join([]string{t.Session, t.Action.Type, t.Host.Name, t.Action.Plugin}, "/")
 }
 
-// quoteOutputTail returns the end of what a program wrote, for an error.
+// quoteOutputTail returns the last 500 bytes of a program's output, quoted for an error.
 func quoteOutputTail(text []byte) string {
 	const most = 500
 	if len(text) > most {

@@ -81,7 +81,7 @@ func cancelOnLeaseLoss(parent context.Context) (ctx context.Context, stop func()
 	return ctx, func() { cancel(nil); watcher.Wait() }
 }
 
-// runProgram runs a program to its end. One that is interrupted is killed, and may have had its effect.
+// runProgram runs a program to completion. An interrupted program is killed, and may have had its effect.
 func runProgram(ctx context.Context, input []byte, path string, args []string) ([]byte, error) {
 	for busy := 0; ; busy++ {
 		out, err := runProgramOnce(ctx, input, path, args)
@@ -113,7 +113,7 @@ func runProgramOnce(ctx context.Context, input []byte, path string, args []strin
 	return nil, lifecycle.Errorf(lifecycle.Invalid, "maintenance.Program", "", "%s cannot be run: %w", path, err)
 }
 
-// killGroupScript reads the number of a process group, and kills the group if its input ends without a second line.
+// killGroupScript reads the ID of a process group, and kills the group if its input ends without a second line.
 const killGroupScript = `read -r group && { read -r ended || kill -9 "-$group"; }`
 
 // runWithWatchdog runs a program that has a process group of its own. If this process dies, a shell kills the group: otherwise, the next
@@ -138,7 +138,7 @@ func runWithWatchdog(ctx context.Context, cmd *exec.Cmd) error {
 	return err
 }
 
-// limitedBuffer keeps the first MiB that is written.
+// limitedBuffer keeps the first MiB that is written to it.
 type limitedBuffer struct{ kept []byte }
 
 func (l *limitedBuffer) Write(p []byte) (int, error) {

@@ -38,7 +38,7 @@ func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rol
 	return r, nil
 }
 
-// checkRegistered returns an error that names what this program lacks for a session.
+// checkRegistered returns an error if this program lacks a plug-in, workflow or source that the session needs.
 func (c Config) checkRegistered(m Session) error {
 	for _, a := range m.Actions {
 		if _, known := c.Plugins[a.Plugin]; !known && !c.allowsArchivePlugin(m, a.Plugin) {
@@ -62,7 +62,7 @@ type sessionRun struct {
 	local   *downloadState
 }
 
-// pseudoHostName returns the name under which the pre or post actions are a host of the rollout. The session's ID makes it unique.
+// pseudoHostName returns the host name under which the rollout runs the pre or post actions. The session's ID makes the name unique.
 func (t sessionRun) pseudoHostName(kind string) string { return kind + "." + t.ID }
 
 func (t sessionRun) rolloutHosts() []string {
@@ -93,10 +93,10 @@ func (t sessionRun) planRolloutHost(ctx context.Context, host string) (*lifecycl
 	return t.planHost(ctx, host)
 }
 
-// actionsKind is that of the plans of pre and post actions. Their Args are the type.
+// actionsKind is the plan kind of pre and post actions. The plan's Args are the action type.
 const actionsKind = "maintenance.actions"
 
-// restorePlan makes the plan of a run that was interrupted, or that failed and is continued. The session's metadata may be new.
+// restorePlan restores the plan of a run that was interrupted, or that failed and is continued. The session's metadata may have changed.
 func (t sessionRun) restorePlan(ctx context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
 	if kind != actionsKind {
 		p, err := ncn.Planner(t.Site)(ctx, kind, args, facts)
@@ -114,7 +114,7 @@ func (t sessionRun) restorePlan(ctx context.Context, kind string, args, facts js
 
 // planActions returns the plan of the pre or post actions.
 func (t sessionRun) planActions(kind string) (*lifecycle.Plan, error) {
-	args, _ := json.Marshal(kind) // a string always can
+	args, _ := json.Marshal(kind) // cannot fail for a string
 	p := &lifecycle.Plan{ID: t.ID, Kind: actionsKind, Target: t.pseudoHostName(kind), Args: args}
 	if kind == Pre && len(t.Session.Download) > 0 {
 		p.Steps = append(p.Steps, t.downloadStep())
@@ -129,8 +129,7 @@ func (t sessionRun) planActions(kind string) (*lifecycle.Plan, error) {
 	return p, nil
 }
 
-// actionSteps returns the steps of an action whose plug-in is no operation. Their prefix keeps them apart
-// from the steps of package ncn, which looks some of those up by ID.
+// actionSteps returns the steps of an action whose plug-in is not an operation. The prefix of their IDs separates them from the steps of package ncn, which looks up some steps by ID.
 func (t sessionRun) actionSteps(a Action, host ncn.Host) ([]lifecycle.Step, error) {
 	p, known := t.findPlugin(a.Plugin)
 	if !known || p.Steps == nil {
@@ -151,8 +150,7 @@ func (t sessionRun) actionSteps(a Action, host ncn.Host) ([]lifecycle.Step, erro
 	return steps, err
 }
 
-// planHost makes the plan of the session's operation for a host, with the actions in it. The run has
-// the kind and the facts of that operation: package ncn looks for those at the host's next rebuild.
+// planHost plans the session's operation for a host, and inserts the actions. The run has the kind and the facts of that operation, because package ncn reads them at the host's next rebuild.
 func (t sessionRun) planHost(ctx context.Context, name string) (*lifecycle.Plan, error) {
 	spec, _ := t.operationOf(t.Session)
 	spec.Hosts = []string{name}
@@ -239,8 +237,7 @@ func waitUpStep(host ncn.Host, plugin string) lifecycle.Step {
 	}
 }
 
-// withSafetyGates repeats the drain and the gate of p right before each effect: the run may have been
-// interrupted, or its verb may have returned the host to service.
+// withSafetyGates repeats the drain and the safety gate of p right before each effect: the run may have been interrupted, or its operation may have returned the host to service.
 func withSafetyGates(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
 	guards := slices.DeleteFunc(slices.Clone(p.Steps), func(s lifecycle.Step) bool {
 		return s.ID != drainStep && s.ID != mayGoDownStep

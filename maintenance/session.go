@@ -17,13 +17,12 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// Session is what is asked for: the body of Fenix's POST /v1/maintenance/. The journal keeps it, so it must hold no secrets.
+// Session is the spec of a maintenance job, and the body of Fenix's POST /v1/maintenance/. The journal stores the Session, so it must contain no secrets.
 type Session struct {
-	// Hosts are maintained in this order. An empty list stands for all workers of the inventory; nil is refused. The inventory
-	// must know each host by the name that is given, also a name with dots.
+	// Hosts are maintained in this order. An empty list means all workers of the inventory; nil is refused. The inventory must know each host by exactly the given name, including any domain.
 	Hosts    []string       `json:"hosts"`
-	State    string         `json:"state"`          // "MAINTENANCE"
-	At       Time           `json:"maintenance_at"` // when the session begins; in the past means at once
+	State    string         `json:"state"`          // must be "MAINTENANCE"
+	At       Time           `json:"maintenance_at"` // when the session begins; a time in the past means at once
 	Workflow string         `json:"workflow"`       // "default", or one of [Config.Workflows]
 	Metadata map[string]any `json:"metadata"`       // for the plug-ins, which get numbers as json.Number
 	// Download lists URLs of files that are fetched before the first action. A fragment pins the content: "#sha256=" and 64
@@ -46,7 +45,7 @@ const (
 	Post = "post" // once, after the last host
 )
 
-// Time is a time as the API has it: "2018-02-28 06:06:03", which is UTC, or RFC 3339.
+// Time is a time in the API's format: "2018-02-28 06:06:03", which is UTC, or RFC 3339.
 type Time struct{ time.Time }
 
 // UnmarshalJSON reads both forms.
@@ -61,7 +60,7 @@ func (t *Time) UnmarshalJSON(text []byte) error {
 			return nil
 		}
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.40q is no time: want 2018-02-28 06:06:03 (UTC) or RFC 3339", s)
+	return lifecycle.Errorf(lifecycle.Invalid, "", "", "invalid time %.40q: want 2018-02-28 06:06:03 (UTC) or RFC 3339", s)
 }
 
 // Merge replaces the fields that a JSON object has, and keeps the others. Unknown fields are [lifecycle.Invalid].
@@ -116,14 +115,14 @@ func (s Session) Redacted() Session {
 	return s
 }
 
-// newNumberDecoder returns a decoder that keeps numbers in metadata as they are written: the version 1.10 must not become 1.1.
+// newNumberDecoder returns a decoder that keeps numbers as they are written: the version 1.10 must not become 1.1.
 func newNumberDecoder(text []byte) *json.Decoder {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.UseNumber()
 	return d
 }
 
-// jsonTypeName returns the word for a type in JSON and YAML.
+// jsonTypeName returns the name of a Go type in JSON and YAML terms.
 func jsonTypeName(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Slice:
@@ -134,7 +133,7 @@ func jsonTypeName(t reflect.Type) string {
 	return t.Kind().String()
 }
 
-// actionsOfType returns those of one type, in the order in which they run.
+// actionsOfType returns the actions of one type, in the order in which they run.
 func (s *Session) actionsOfType(kind string) []Action {
 	all := slices.DeleteFunc(slices.Clone(s.Actions), func(a Action) bool { return a.Type != kind })
 	slices.SortFunc(all, func(a, b Action) int { return strings.Compare(a.Plugin, b.Plugin) })
@@ -234,8 +233,7 @@ func (c Config) findNodes(ctx context.Context, names []string) ([]lifecycle.Node
 	return nodes, nil
 }
 
-// findNode looks a host up. Only the inventory decides which names mean a host: the first label of another cluster's host can be the name
-// of one of ours.
+// findNode looks up a host. Only the inventory decides which names refer to a host: a host of another cluster can have the same first label as one of ours.
 func (c Config) findNode(ctx context.Context, name string) (lifecycle.Node, error) {
 	if lifecycle.CheckName(name) != nil {
 		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not the name of a host: want a DNS name such as ncn-w001", name)

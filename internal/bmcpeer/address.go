@@ -7,8 +7,7 @@ import (
 	"strings"
 )
 
-// Join returns "host:port" of "host" or "host:port", with port as the default. A malformed host name
-// or port is refused before anything is sent.
+// JoinHostPort returns "host:port" for "host" or "host:port", with port as the default. A malformed host name or port is an error.
 func Join(host string, port int) (string, error) {
 	h, p, err := net.SplitHostPort(host)
 	if err != nil {

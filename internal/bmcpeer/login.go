@@ -7,7 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Login is the credential of a BMC, which is kept for as long as the BMC accepts it.
+// Login caches the credential of a BMC for as long as the BMC accepts it.
 type Login struct {
 	lifecycle.Credential
 
@@ -21,8 +21,7 @@ type Login struct {
 // Check returns an error if the protocol cannot carry a credential.
 type Check func(name string, c lifecycle.Credential) error
 
-// Load begins an operation: it looks up the credential "bmc/<name>", unless that is cached. Errors:
-// Invalid for an error of check, and those of the source.
+// Load begins an operation by looking up the credential "bmc/<name>", unless it is cached. Errors: Invalid for an error of check, and those of the source.
 func (l *Login) Load(ctx context.Context, source lifecycle.Credentials, op string, bmc power.BMC, check Check) error {
 	name := "bmc/" + bmc.String()
 	if l.wasCached = l.valid && l.name == name; l.wasCached {
@@ -48,12 +47,10 @@ func (l *Login) fetchCredential(ctx context.Context) error {
 	return nil
 }
 
-// Drop keeps later operations from using a refused credential.
+// Invalidate keeps later operations from using a rejected credential.
 func (l *Login) Drop() { l.valid = false }
 
-// Renew drops a refused credential, and reports whether it found a different one. Sending the same
-// one again could lock the user out. A credential that this operation has looked up is looked up
-// again only if the source is a cache.
+// Renew drops a rejected credential, and reports whether the source has a different one. Sending the same credential again could lock the user out. A credential that this operation has already looked up is looked up again only if the source is a cache.
 func (l *Login) Renew(ctx context.Context) bool {
 	refused := l.Credential
 	f, isCache := l.source.(lifecycle.Forgetter)

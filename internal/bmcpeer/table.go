@@ -1,5 +1,4 @@
-// Package bmcpeer has what the IPMI and Redfish controllers remember of each BMC: its address, its
-// credential, and a lock, because BMCs have few sessions.
+// Package bmcpeer holds the state that the IPMI and Redfish controllers keep for each BMC: its address, its credential, and a lock, because BMCs allow few sessions.
 package bmcpeer
 
 import (
@@ -22,13 +21,12 @@ type Table[S any] struct {
 type Peer[S any] struct {
 	Addr  string // host:port
 	Login Login
-	State S // of the protocol
+	State S // protocol-specific
 
 	lock chan struct{}
 }
 
-// Acquire waits for the end of earlier operations on the BMC. port is the default port. Errors:
-// Invalid for a bad address or a closed table, and those of [Interrupted].
+// Acquire waits for earlier operations on the BMC to end. port is the default port. Errors: Invalid for a bad address or a closed table, and those of [InterruptedError].
 func (t *Table[S]) Acquire(ctx context.Context, op string, bmc power.BMC, port int) (*Peer[S], error) {
 	addr, err := Join(bmc.Host, port)
 	if err != nil {

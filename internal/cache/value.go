@@ -11,13 +11,13 @@ import (
 // Value caches one value until the value expires, and fetches the value on demand. A Value is safe
 // for concurrent use; a call during a fetch waits for its value.
 type Value[T any] struct {
-	fetchLock chan struct{} // held while it is fetched
+	fetchLock chan struct{} // a send takes the lock for a fetch, a receive frees it
 
 	mu      sync.Mutex
 	value   T
 	until   time.Time
-	fetched int // counts the values
-	dropped int // counts the calls of Drop
+	fetched int // number of completed fetches
+	dropped int // number of calls of Invalidate
 }
 
 // NewValue returns an empty Value.
@@ -38,7 +38,7 @@ func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(
 		return none, lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for %s: %w", what, ctx.Err())
 	}
 	value, now, ok := v.cachedValue()
-	if ok && (!fresh || now != count) { // somebody fetched one while we waited
+	if ok && (!fresh || now != count) { // another caller has fetched a value meanwhile
 		return value, nil
 	}
 	dropped := v.invalidationCount()
@@ -49,7 +49,7 @@ func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.fetched++
-	if v.dropped == dropped { // otherwise this may be the value that Drop was to remove
+	if v.dropped == dropped { // otherwise this may be the value that Invalidate was meant to remove
 		v.value, v.until = value, until
 	}
 	return value, nil
@@ -72,7 +72,7 @@ func (v *Value[T]) invalidationCount() int {
 	return v.dropped
 }
 
-// Drop removes the value, and keeps a fetch in progress from being cached.
+// Invalidate removes the value, and keeps a fetch in progress from being cached.
 func (v *Value[T]) Drop() {
 	v.mu.Lock()
 	defer v.mu.Unlock()

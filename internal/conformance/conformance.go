@@ -1,4 +1,4 @@
-// Package conformance has what the exported conformance suites share.
+// Package conformance has the helpers that the exported conformance suites share.
 package conformance
 
 import (
@@ -15,7 +15,7 @@ type TB interface {
 	Fatalf(format string, args ...any)
 }
 
-// Named returns a TB that adds the name of a check to its messages.
+// WithPrefix returns a TB that prefixes its messages with the name of a check.
 func Named(tb TB, name string) TB { return prefixedTB{tb, name} }
 
 type prefixedTB struct {

@@ -1,5 +1,4 @@
-// Package deptest checks what packages import. A library is as heavy as its heaviest import, and an arrow in the wrong
-// direction is seen by nobody until it hurts.
+// Package deptest checks the imports of this module's packages, so that heavy dependencies and wrong layering fail a test.
 package deptest
 
 import (
@@ -12,7 +11,7 @@ import (
 	"strings"
 )
 
-// Package is a package and what it imports.
+// Package is a Go package with its imports.
 type Package struct {
 	ImportPath string
 	Imports    []string // directly, without tests
@@ -20,7 +19,7 @@ type Package struct {
 	Standard   bool
 }
 
-// List returns the packages that match the patterns in dir, as `go list` has them.
+// List returns the packages that match the patterns in dir, as `go list` reports them.
 func List(ctx context.Context, dir string, patterns ...string) ([]Package, error) {
 	cmd := exec.CommandContext(ctx, "go", append([]string{"list", "-json=ImportPath,Imports,Deps,Standard"}, patterns...)...)
 	cmd.Dir = dir
@@ -41,7 +40,7 @@ func List(ctx context.Context, dir string, patterns ...string) ([]Package, error
 	return all, nil
 }
 
-// DepsUnder returns the dependencies of p that are, or are below, one of the prefixes.
+// DepsUnder returns the dependencies of p that equal, or are below, one of the prefixes.
 func (p Package) DepsUnder(prefixes ...string) []string {
 	return slices.DeleteFunc(slices.Clone(p.Deps), func(dep string) bool {
 		return !slices.ContainsFunc(prefixes, func(prefix string) bool { return IsUnder(dep, prefix) })

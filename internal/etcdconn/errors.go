@@ -27,8 +27,7 @@ var errorKinds = []struct {
 	{rpctypes.ErrInvalidAuthToken, lifecycle.Unauthenticated},
 }
 
-// Explain gives an error of the client its kind. A connection error is Unavailable; after a write, the caller must treat it as
-// Unknown.
+// ClassifyError adds a kind to an error of the client. A connection error is Unavailable; after a write, the caller must treat it as Unknown.
 func (l Login) Explain(err error) error {
 	if err == nil || lifecycle.KindOf(err) != lifecycle.Internal {
 		return err

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 )
 
-// Call calls f, and turns a panic into an error that names the place.
+// Call calls f, and turns a panic into an error with a stack trace. what names f in the error.
 func Call(what string, f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -53,7 +53,7 @@ func NewObservers[T any, F ~func(T)](all []F) *Observers[T] {
 	return o
 }
 
-// Tell calls each observer. A panic of one does not keep the others from being told.
+// Notify calls each observer. A panic in one observer does not affect the others.
 func (o *Observers[T]) Tell(v T) {
 	for _, f := range o.all {
 		err := Call("an observer", func() error {

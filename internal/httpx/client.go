@@ -12,14 +12,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Config says how a service is reached.
+// Config configures a [Client].
 type Config struct {
-	Service  string                // what errors call it: "BSS"
+	Service  string                // name of the service in errors: "BSS"
 	URL      string                // base URL, with any prefix: "https://api-gw-service-nmn.local/apis/bss"
-	HTTP     *http.Client          // CA bundle, proxy, tracing; nil means a plain client
-	Tokens   lifecycle.TokenSource // nil means that no token is sent
-	Timeout  time.Duration         // of one attempt, body included; 0 means that of HTTP, or else 30 s
-	MaxBytes int64                 // of an answer's body; 0 means 8 MiB
+	HTTP     *http.Client          // for a CA bundle, proxy or tracing; default: a plain client
+	Tokens   lifecycle.TokenSource // default: no token is sent
+	Timeout  time.Duration         // limit for one attempt, including the body; default: the timeout of HTTP, or else 30 s
+	MaxBytes int64                 // limit for a response body; default: 8 MiB
 }
 
 // Client sends requests to one service. A Client is safe for concurrent use.
@@ -27,7 +27,7 @@ type Client struct {
 	cfg  Config
 	http *http.Client
 	base *url.URL
-	err  error // what is wrong with the configuration; the first use reports it
+	err  error // error in the configuration, which the first request reports
 }
 
 // New returns a client, and does no I/O; the first use reports a bad configuration as Invalid.
@@ -39,7 +39,7 @@ func New(cfg Config) *Client {
 	return c
 }
 
-// parseBaseURL never quotes the URL: it may hold a password.
+// parseBaseURL never quotes the URL in errors, because the URL may contain a password.
 func parseBaseURL(cfg Config) (*url.URL, error) {
 	u, err := url.Parse(cfg.URL)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" || u.Fragment != "" {
@@ -49,23 +49,23 @@ func parseBaseURL(cfg Config) (*url.URL, error) {
 	return u, nil
 }
 
-// Request is one request. Exactly one of JSON and Form may be set.
+// Request is one HTTP request. At most one of JSON and Form may be set.
 type Request struct {
 	Method     string
-	Path       string             // appended to the base URL; the caller escapes what varies
+	Path       string             // appended to the base URL; the caller escapes variable parts
 	Query      url.Values         // never quoted in errors
 	JSON       any                // body, as JSON
 	Form       url.Values         // body, as application/x-www-form-urlencoded
-	Repeatable bool               // sending it twice does what sending it once does, and nobody cares
-	Secrets    []lifecycle.Secret // what must be cut out of the service's own words, besides the token
+	Repeatable bool               // the request is idempotent, so it may be retried
+	Secrets    []lifecycle.Secret // redacted from the service's error texts, in addition to the token
 }
 
-// isSafeToRepeat reports whether the request may be sent again without looking.
+// isSafeToRepeat reports whether the request may be retried without checking its effect.
 func (r Request) isSafeToRepeat() bool {
 	return r.Repeatable || r.Method == http.MethodGet || r.Method == http.MethodHead
 }
 
-// Response is what came back with a 2xx status.
+// Response is a response with a 2xx status.
 type Response struct {
 	Status int
 	Header http.Header
@@ -104,8 +104,7 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 	return resp, nil
 }
 
-// sendWithToken sends r with a token, and once more with a fresh one when the first is refused: a request that got a 401
-// has had no effect.
+// sendWithToken sends r with a token. After a 401, the request has had no effect, and is sent once more with a fresh token.
 func (c *Client) sendWithToken(ctx context.Context, r Request) (resp Response, token lifecycle.Secret, err error) {
 	body, contentType, err := r.encodeBody()
 	if err != nil {
@@ -139,7 +138,7 @@ func (r Request) encodeBody() (body []byte, contentType string, err error) {
 	return nil, "", nil
 }
 
-// describeRequest names a request without its query and without user information: either may hold a secret.
+// describeRequest formats a request for errors, without the query and user information, which may contain secrets.
 func (c *Client) describeRequest(r Request) string {
 	u := url.URL{Scheme: c.base.Scheme, Host: c.base.Host, Path: c.base.JoinPath(r.Path).Path}
 	return fmt.Sprintf("%s %s", r.Method, u.String())

@@ -31,8 +31,7 @@ const (
 
 var errTooLarge = errors.New("the answer is larger than any that the service should give")
 
-// restrictClient returns a copy of hc that has a deadline and does not wander off. A write is not redirected at all: most
-// redirects would turn it into a read that looks like a success.
+// restrictClient returns a copy of hc that has a timeout, and follows redirects only for reads on the same host and scheme. Most redirects would turn a write into a read that looks like a success.
 func restrictClient(hc *http.Client, timeout time.Duration) *http.Client {
 	if hc == nil {
 		hc = &http.Client{}
@@ -58,8 +57,7 @@ func restrictClient(hc *http.Client, timeout time.Duration) *http.Client {
 	return &own
 }
 
-// Retryable returns a client over hc that logs nothing, backs off with jitter, at most 5 s at a time, and hands back the
-// last answer when it gives up. Its CheckRetry is retryablehttp's own, which is right for reads only.
+// NewRetryClient returns a retrying client on top of hc. The client logs nothing, backs off with jitter for at most 5 s, and returns the last response when it gives up. Its CheckRetry is retryablehttp's default, which is safe only for reads.
 func Retryable(hc *http.Client) *retryablehttp.Client {
 	return &retryablehttp.Client{
 		HTTPClient:   hc,
@@ -72,19 +70,19 @@ func Retryable(hc *http.Client) *retryablehttp.Client {
 	}
 }
 
-// jitteredBackoff bounds a Retry-After, which the far side chooses, by our own maximum.
+// jitteredBackoff also caps the server's Retry-After at hi.
 func jitteredBackoff(lo, hi time.Duration, attempt int, resp *http.Response) time.Duration {
 	d := min(retryablehttp.DefaultBackoff(lo, hi, attempt, resp), hi)
 	return d/2 + time.Duration(rand.Float64()*float64(d/2))
 }
 
-// sendWithRetry sends r once, or more often where that is safe, and returns the answer whatever its status.
+// sendWithRetry sends r, retries where that is safe, and returns the response whatever its status.
 func (c *Client) sendWithRetry(ctx context.Context, r Request, body []byte, contentType string, token lifecycle.Secret) (Response, error) {
 	var seen attemptTracker
 	req, err := retryablehttp.NewRequestWithContext(seen.withTrace(ctx), r.Method, c.requestURL(r), body)
 	if err != nil {
 		// The error would quote the URL.
-		return Response{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is no possible request", c.describeRequest(r))
+		return Response{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is not a valid request", c.describeRequest(r))
 	}
 	req.Header.Set("Accept", "application/json, application/problem+json")
 	if contentType != "" {
@@ -96,7 +94,7 @@ func (c *Client) sendWithRetry(ctx context.Context, r Request, body []byte, cont
 	var out Response
 	req.SetResponseHandler(func(resp *http.Response) error {
 		answer, err := c.readResponse(resp)
-		if err == nil { // half an answer must not pass for that of a later attempt
+		if err == nil { // a partial response must not be mistaken for that of a later attempt
 			out = answer
 		}
 		return err
@@ -106,7 +104,7 @@ func (c *Client) sendWithRetry(ctx context.Context, r Request, body []byte, cont
 	rc.CheckRetry = seen.retryPolicy(r.isSafeToRepeat())
 	resp, err := rc.Do(req)
 	if err == nil && out.Status == 0 {
-		out, err = c.readResponse(resp) // given up on: nobody has read the last answer
+		out, err = c.readResponse(resp) // the retries are exhausted, and the last response is still unread
 	}
 	if err != nil {
 		return Response{}, c.transportError(ctx, r, &seen, err)
@@ -120,7 +118,7 @@ func (c *Client) requestURL(r Request) string {
 	return u.String()
 }
 
-// readResponse takes the whole answer, up to the cap, and closes it.
+// readResponse reads the whole body, up to MaxBytes, and closes it.
 func (c *Client) readResponse(resp *http.Response) (Response, error) {
 	defer resp.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, c.cfg.MaxBytes+1))
@@ -130,7 +128,7 @@ func (c *Client) readResponse(resp *http.Response) (Response, error) {
 	return Response{Status: resp.StatusCode, Header: resp.Header, Body: body}, err
 }
 
-// transportError turns the lack of an answer into an error. The *url.Error is peeled off, because it quotes the query.
+// transportError returns the error for a request without a response. The *url.Error is unwrapped, because it quotes the query.
 func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTracker, err error) error {
 	var ue *url.Error
 	for errors.As(err, &ue) {
@@ -151,7 +149,7 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 		c.describeRequest(r), err, c.cfg.Service)
 }
 
-// attemptTracker watches one attempt, to know whether anything of it can have reached the far side.
+// attemptTracker records whether any part of one attempt may have reached the server.
 type attemptTracker struct{ asked, got atomic.Bool }
 
 func (a *attemptTracker) withTrace(ctx context.Context) context.Context {
@@ -166,8 +164,7 @@ func (a *attemptTracker) reset() {
 	a.got.Store(false)
 }
 
-// isUnsent reports whether certainly nothing was sent: a connection was asked for and not had. A transport that calls no
-// trace hooks is believed only when it says that dialling failed.
+// isUnsent reports whether nothing was sent for certain: a connection was requested but not obtained. With a transport that calls no trace hooks, only a dial error counts.
 func (a *attemptTracker) isUnsent(err error) bool {
 	if a.asked.Load() {
 		return !a.got.Load()
@@ -176,8 +173,7 @@ func (a *attemptTracker) isUnsent(err error) bool {
 	return errors.As(err, &op) && op.Op == "dial"
 }
 
-// retryPolicy decides whether to send again. What is not safe is repeated only when nothing was sent, or when the far side
-// turned it away unread.
+// retryPolicy decides whether to retry. An unsafe request is retried only if nothing was sent, or the server answered 429.
 func (a *attemptTracker) retryPolicy(safe bool) retryablehttp.CheckRetry {
 	return func(ctx context.Context, resp *http.Response, err error) (bool, error) {
 		switch {
@@ -192,7 +188,7 @@ func (a *attemptTracker) retryPolicy(safe bool) retryablehttp.CheckRetry {
 	}
 }
 
-// decodeJSON reads exactly one JSON value; numbers keep their text. An empty answer is fine when nobody wants one.
+// decodeJSON decodes exactly one JSON value, and keeps numbers as text. If out is nil, the body may be empty.
 func decodeJSON(body []byte, out any) error {
 	body = bytes.TrimSpace(body)
 	if out == nil {
@@ -212,7 +208,7 @@ func decodeJSON(body []byte, out any) error {
 	return nil
 }
 
-// describeJSONError says where decoding failed without quoting what was there.
+// describeJSONError names the position of a decoding error without quoting the content.
 func describeJSONError(err error) string {
 	var syntax *json.SyntaxError
 	var typ *json.UnmarshalTypeError

@@ -11,15 +11,15 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
-// StatusError is the cause of an error for which the service itself, or a gateway before it, answered.
+// StatusError is the cause of an error that the service, or a gateway in front of it, answered with.
 type StatusError struct {
 	Request string // method and URL, without query and user information
 	Status  int
-	Detail  string // the service's own words: RFC 9457 detail or title, or a short text; secrets cut out
-	Problem bool   // the answer was application/problem+json, so the service itself spoke
+	Detail  string // the service's message: RFC 9457 detail or title, or a short text; secrets are redacted
+	Problem bool   // the response was application/problem+json, so it came from the service and not from a gateway
 }
 
-// Error gives the request, the status and the service's words.
+// Error formats the request, the status and the service's message.
 func (e *StatusError) Error() string {
 	s := fmt.Sprintf("%s: %d %s", e.Request, e.Status, http.StatusText(e.Status))
 	if e.Detail != "" {
@@ -28,7 +28,7 @@ func (e *StatusError) Error() string {
 	return s
 }
 
-// Kind returns the kind for an HTTP status, as in the table of [Client.Do]; it knows nothing of methods.
+// KindOfStatus returns the error kind for an HTTP status, as listed at [Client.Do], without regard to the method.
 func Kind(status int) lifecycle.Kind {
 	switch status {
 	case http.StatusUnauthorized:
@@ -51,7 +51,7 @@ func Kind(status int) lifecycle.Kind {
 	return lifecycle.Internal
 }
 
-// statusError turns an answer that is no success into an error.
+// statusError converts an unsuccessful response to an error.
 func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) error {
 	se := &StatusError{Request: c.describeRequest(r), Status: resp.Status}
 	se.Detail, se.Problem = parseErrorDetail(resp)
@@ -62,7 +62,7 @@ func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) e
 	se.Detail = sanitizeText(se.Detail, secrets)
 	kind := Kind(resp.Status)
 	if !r.isSafeToRepeat() && isGatewayStatus(resp.Status) && !se.Problem {
-		kind = lifecycle.Unknown // something in between lost sight of the request
+		kind = lifecycle.Unknown // a gateway answered, so the service may have executed the request
 	}
 	return lifecycle.Errorf(kind, "", "", "%w: %s", se, c.adviceForStatus(kind, resp.Status))
 }
@@ -89,7 +89,7 @@ func (c *Client) adviceForStatus(kind lifecycle.Kind, status int) string {
 	return "correct the request"
 }
 
-// parseErrorDetail returns what the service says about a failure: RFC 9457, OAuth 2.0 (RFC 6749 section 5.2), or a short text.
+// parseErrorDetail extracts the service's error message: RFC 9457, OAuth 2.0 (RFC 6749 section 5.2), or a short text.
 func parseErrorDetail(resp Response) (detail string, problem bool) {
 	media, _, _ := mime.ParseMediaType(resp.Header.Get("Content-Type"))
 	switch media {
@@ -117,7 +117,7 @@ func parseErrorDetail(resp Response) (detail string, problem bool) {
 	return "", false
 }
 
-// sanitizeText cuts secrets out of s before it is shortened, so that no half of one is left, and makes it one printable line.
+// sanitizeText turns s into one short printable line. Secrets are redacted first, so that truncation leaves no part of one.
 func sanitizeText(s string, secrets []lifecycle.Secret) string {
 	for _, secret := range secrets {
 		s = secret.Redact(s)

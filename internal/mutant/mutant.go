@@ -16,11 +16,11 @@ import "sync/atomic"
 
 var current atomic.Pointer[string]
 
-// On reports whether the named bug is put back.
+// On reports whether the named bug is enabled.
 func On(name string) bool {
 	p := current.Load()
 	return p != nil && *p == name
 }
 
-// Set puts the named bug back, and takes away the one before; "" is none.
+// Set enables the named bug, and disables the previous one. "" disables all.
 func Set(name string) { current.Store(&name) }

@@ -19,7 +19,7 @@ const (
 
 	typeInt16, typeInt32, typeInt64, typeString, typeStrings = 3, 4, 5, 6, 8
 
-	sigSHA1, sigSHA256 = 269, 273 // digests of the package's header in the one before it
+	sigSHA1, sigSHA256 = 269, 273 // tags of the main header's digests in the signature header
 )
 
 var (
@@ -28,11 +28,11 @@ var (
 
 	errNoPackage = errors.New("it is no rpm package, or ends early")
 
-	// ErrTooLarge is in the error of a header with more bytes than are allowed.
+	// ErrTooLarge is in the error chain if a header exceeds the size limit.
 	ErrTooLarge = errors.New("a header is too large")
 )
 
-// Header is what a package says of itself: values of several types, by tag (rpm.org, "RPM Tags").
+// Header is the metadata of a package: values of several types, by tag (rpm.org, "RPM Tags").
 type Header struct {
 	index map[uint32]indexEntry
 	store []byte
@@ -40,8 +40,7 @@ type Header struct {
 
 type indexEntry struct{ Tag, Type, Offset, Count uint32 }
 
-// ReadHeader reads up to where the payload begins. The header is compared with its digest, if the package has one. The header has
-// limit bytes at most, and so has the one with the signatures, which is dropped.
+// ReadHeader reads up to the beginning of the payload, and verifies the header's digest if the package has one. The main header and the signature header may each have at most limit bytes. The signature header is dropped.
 func ReadHeader(r io.Reader, limit int64) (Header, error) {
 	lead := make([]byte, leadSize)
 	if _, err := io.ReadFull(r, lead); err != nil || !bytes.HasPrefix(lead, leadMagic) {
@@ -57,7 +56,7 @@ func ReadHeader(r io.Reader, limit int64) (Header, error) {
 	return readVerifiedHeader(r, limit, signature)
 }
 
-// readVerifiedHeader reads the second header, and compares it with the digest in the first, if there is one.
+// readVerifiedHeader reads the main header, and verifies it against the digest in the signature header, if any.
 func readVerifiedHeader(r io.Reader, limit int64, signature Header) (Header, error) {
 	var sum hash.Hash
 	var tag uint32
@@ -116,10 +115,10 @@ func (h Header) Has(tag uint32) bool {
 	return ok
 }
 
-// Count returns how many values a tag says that it has. Ask before asking for them: they take memory.
+// Count returns the number of values that a tag declares. Check the count before reading the values, which allocates memory.
 func (h Header) Count(tag uint32) int { return int(h.index[tag].Count) }
 
-// tagData returns the bytes of the store from where the values of a tag begin.
+// tagData returns the index entry of a tag, and the store from the tag's offset on.
 func (h Header) tagData(tag uint32) (indexEntry, []byte, error) {
 	e, ok := h.index[tag]
 	if !ok {
@@ -131,7 +130,7 @@ func (h Header) tagData(tag uint32) (indexEntry, []byte, error) {
 	return e, h.store[e.Offset:], nil
 }
 
-// Numbers returns the unsigned integers of a tag. Another number of integers than n is an error.
+// Uints returns the unsigned integers of a tag. A count other than n is an error.
 func (h Header) Numbers(tag uint32, n int) ([]uint64, error) {
 	e, at, err := h.tagData(tag)
 	if err != nil {
@@ -155,7 +154,7 @@ func (h Header) Numbers(tag uint32, n int) ([]uint64, error) {
 	return values, nil
 }
 
-// Texts returns the strings of a tag, as Numbers does. Together they are no longer than the header.
+// Strings returns the strings of a tag. A count other than n is an error. Together, the strings are no longer than the header.
 func (h Header) Texts(tag uint32, n int) ([]string, error) {
 	e, at, err := h.tagData(tag)
 	if err != nil {

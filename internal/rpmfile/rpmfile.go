@@ -1,5 +1,4 @@
-// Package rpmfile reads the headers of rpm packages, and from them what a package is called. It reads no more of a file,
-// and trusts nothing in it (rpm.org, "RPM V4 Package format").
+// Package rpmfile reads the headers of rpm packages, including name and version. The package never reads the payload, and treats all input as untrusted (rpm.org, "RPM V4 Package format").
 package rpmfile
 
 import (
@@ -8,7 +7,7 @@ import (
 	"regexp"
 )
 
-// Package is what a package is called.
+// Package identifies an rpm package.
 type Package struct {
 	Name, Version, Release, Arch string
 	Epoch                        uint32
@@ -30,7 +29,7 @@ const (
 	tagName, tagVersion, tagRelease, tagEpoch, tagArch = 1000, 1001, 1002, 1003, 1022
 )
 
-// The names that rpm permits, without those that could be an option or a path.
+// namePattern matches the names that rpm permits, except those that could be an option or a path.
 var namePattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9._+~^-]{0,199}$`)
 
 // Read reads the headers at the beginning of a package.
@@ -43,7 +42,7 @@ func Read(r io.Reader) (Package, error) {
 	for tag, part := range map[uint32]*string{tagName: &p.Name, tagVersion: &p.Version, tagRelease: &p.Release, tagArch: &p.Arch} {
 		text, err := h.Texts(tag, 1)
 		if err != nil || !namePattern.MatchString(text[0]) {
-			return Package{}, fmt.Errorf("%w: its name, version, release or architecture is missing or none", errNoPackage)
+			return Package{}, fmt.Errorf("%w: its name, version, release or architecture is missing or invalid", errNoPackage)
 		}
 		*part = text[0]
 	}

@@ -20,9 +20,9 @@ import (
 
 // ServerError is an error answer of the server.
 type ServerError struct {
-	Status    int    // of HTTP
+	Status    int    // HTTP status
 	Code      string // as the S3 API lists them: "AccessDenied"; may be empty
-	Message   string // the server's own words, cut at 300 bytes, without secrets
+	Message   string // the server's message, cut at 300 bytes; secrets are redacted
 	RequestID string // identifies the request in the server's logs; may be empty
 }
 
@@ -59,8 +59,7 @@ var (
 	classUnsupported   = errorClass{lifecycle.Invalid, "the server does not support the request: look at the store's version and configuration"}
 )
 
-// classByCode maps the error codes of servers to kinds and advice (S3 API reference, "Error responses"; STS, "Common errors"; what
-// versitygw, Ceph RGW and MinIO add).
+// classByCode maps the error codes of servers to kinds and advice (S3 API reference, "Error responses"; STS, "Common errors"; extensions of versitygw, Ceph RGW and MinIO).
 var classByCode = map[string]errorClass{
 	"NoSuchKey": classNotFound, "NotFound": classNotFound,
 	"NoSuchBucket": classNoBucket,
@@ -115,7 +114,7 @@ func Classify(ctx context.Context, err error, secrets ...string) error {
 		return nil
 	case ctx.Err() != nil:
 		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for the store: %w", ctx.Err())
-	case errors.As(err, &known): // of the watchdog
+	case errors.As(err, &known): // from the idle timeout
 		return known
 	}
 	if answer := parseServerError(err, secrets); answer != nil {
@@ -142,7 +141,7 @@ func parseServerError(err error, secrets []string) *ServerError {
 	}
 	var broken *smithy.DeserializationError
 	if resp.HTTPStatusCode() < 300 && errors.As(err, &broken) {
-		return nil // an answer that was cut
+		return nil // a truncated response
 	}
 	clean := func(text string, limit int) string {
 		for _, secret := range secrets {

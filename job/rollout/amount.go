@@ -8,15 +8,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Amount is a number of hosts, a percentage of the hosts, or both: then the smaller result counts. Each field of type Amount
-// documents its zero value. As text and in JSON, an Amount is "3", "25%" or "3,25%".
+// IntOrPercent is a number of hosts, a percentage of the hosts, or both, in which case the smaller result applies. Each field of this type documents its zero value. The text and JSON forms are "3", "25%" and "3,25%".
 type Amount struct {
-	Count   int // hosts
-	Percent int // of the hosts, 1 to 100
+	Count   int // number of hosts
+	Percent int // percentage of the hosts, 1 to 100
 }
 
-// Of returns the number of hosts that a means for n hosts. Percentages are rounded down, but to no less than 1: a limit of 0
-// would stop the rollout.
+// HostCount returns the number of hosts that a selects out of n. Percentages are rounded down, but to no less than 1: a limit of 0 would stop the rollout.
 func (a Amount) Of(n int) int {
 	share := max(1, n*a.Percent/100)
 	switch {
@@ -28,7 +26,7 @@ func (a Amount) Of(n int) int {
 	return min(a.Count, share)
 }
 
-// String returns the amount's text, which is empty for the zero Amount.
+// String returns the text form, which is empty for the zero value.
 func (a Amount) String() string {
 	var parts []string
 	if a.Count != 0 {
@@ -40,10 +38,10 @@ func (a Amount) String() string {
 	return strings.Join(parts, ",")
 }
 
-// MarshalText returns the amount's text.
+// MarshalText returns the text form.
 func (a Amount) MarshalText() ([]byte, error) { return []byte(a.String()), nil }
 
-// UnmarshalText reads an amount's text. Any other text is [lifecycle.Invalid].
+// UnmarshalText parses the text form. Any other text is [lifecycle.Invalid].
 func (a *Amount) UnmarshalText(text []byte) error {
 	got, err := ParseAmount(string(text))
 	if err == nil {
@@ -52,7 +50,7 @@ func (a *Amount) UnmarshalText(text []byte) error {
 	return err
 }
 
-// ParseAmount reads an amount's text: "3", "25%", "3,25%" or "". Any other text is [lifecycle.Invalid].
+// ParseIntOrPercent parses "3", "25%", "3,25%" or "". Any other text is [lifecycle.Invalid].
 func ParseAmount(text string) (Amount, error) {
 	var a Amount
 	if text == "" {
@@ -66,7 +64,7 @@ func ParseAmount(text string) (Amount, error) {
 		}
 		n, err := strconv.ParseUint(number, 10, 31)
 		if err != nil || *field != 0 {
-			return Amount{}, lifecycle.Errorf(lifecycle.Invalid, "rollout.ParseAmount", "", "%q is not an amount of hosts: want 3, 25%% or 3,25%%", text)
+			return Amount{}, lifecycle.Errorf(lifecycle.Invalid, "rollout.ParseIntOrPercent", "", "%q is not an amount of hosts: want 3, 25%% or 3,25%%", text)
 		}
 		*field = int(n)
 	}
@@ -75,7 +73,7 @@ func ParseAmount(text string) (Amount, error) {
 
 func (a Amount) validate(what string) error {
 	if a.Count < 0 || a.Percent < 0 || a.Percent > 100 {
-		return lifecycle.Errorf(lifecycle.Invalid, "rollout.Amount", "", "%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
+		return lifecycle.Errorf(lifecycle.Invalid, "rollout.IntOrPercent", "", "%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
 			fmt.Sprintf("%d hosts and %d percent", a.Count, a.Percent))
 	}
 	return nil

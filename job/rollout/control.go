@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// The requests to a rollout, besides [lifecycle.ActionCancel]. A space and the host follow the last three.
+// The actions of requests to a rollout, besides [lifecycle.ActionCancel]. The last three are followed by a space and the host's name.
 const (
 	ActionPause  = "pause"
 	ActionResume = "resume"
@@ -18,17 +18,14 @@ const (
 	ActionSkip   = "skip"
 )
 
-// Control pauses, resumes and cancels a rollout, and holds or skips its hosts, also while another process drives the rollout. A
-// request is durable when the method returns, and takes effect within one [Rollout.Poll], or when the rollout is resumed. Every
-// method needs a reason, for the records. A missing reason is [lifecycle.Invalid].
-// An unknown rollout is [lifecycle.NotFound], and a rollout that has ended is [lifecycle.Precondition].
+// Control pauses, resumes and cancels a rollout, and holds or skips its hosts, also while another process drives the rollout. A request is durable when the method returns, and takes effect within one [Rollout.PollInterval], or when the rollout is resumed. Every method records a reason.
 //
-// A Control is a plain value.
+// Errors: [lifecycle.Invalid] (the reason is empty), [lifecycle.NotFound] (unknown rollout), [lifecycle.Precondition] (the rollout has ended).
 type Control struct {
-	Rollout string // the ID
+	Rollout string // the rollout's ID
 	Journal lifecycle.Journal
 	Actor   string           // the person or program that sends the requests
-	Now     func() time.Time // nil means time.Now
+	Now     func() time.Time // default: time.Now
 }
 
 // Pause starts no further host until [Control.Resume]. Running hosts continue.

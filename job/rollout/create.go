@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Check refuses a wrong policy or list of hosts as [lifecycle.Invalid].
+// Check returns a [lifecycle.Invalid] error for an invalid policy or list of hosts.
 func (r *Rollout) Check() error {
 	a, err := r.buildPlanArgs()
 	if err == nil {
@@ -17,8 +17,7 @@ func (r *Rollout) Check() error {
 	return lifecycle.Wrap(err, "rollout.Check", "")
 }
 
-// Create records the rollout without running it; [Rollout.Run] with the same ID then drives it.
-// After an error with the state [lifecycle.Open], the rollout may exist.
+// Create records the rollout without running it. [Rollout.Run] with the same ID then drives it. After an error with [lifecycle.StateOpen], the rollout may exist.
 func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	d := r.newDriver(opts)
 	err := d.createRollout(ctx)
@@ -30,12 +29,9 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	return lifecycle.Wrap(err, "rollout.Create", "")
 }
 
-// Reopen opens a rollout again that has ended in the state old. Its failed hosts then start again (see
-// [Rollout.Replan]), and older requests to cancel are ignored. A replacement that is not nil gives the
-// rollout new hosts, a new policy and a new job; hosts that have begun must stay.
+// Reopen reopens an ended rollout whose status is old. Its failed hosts then start again (see [Rollout.Replan]), and older requests to cancel are ignored. If replacement is not nil, it supplies new hosts, a new policy and a new job; hosts that have begun must stay.
 //
-// admit gets the state that the rollout would have, and can refuse before anything is written. A
-// rollout that has changed since old is a [lifecycle.Conflict].
+// admit receives the status that the rollout would have, and can refuse before anything is written. If the rollout has changed since old was read, the error is a [lifecycle.Conflict].
 func Reopen(ctx context.Context, old Status, replacement *Rollout, admit func(Status) error, opts ...lifecycle.Option) error {
 	const op = "rollout.Reopen"
 	d := (&Rollout{ID: old.Run}).newDriver(opts)

@@ -13,9 +13,9 @@ import (
 // State is the state of a rollout: everything that [Decide] uses besides the policy and the time. Copies of a State share the
 // slice Hosts.
 type State struct {
-	Hosts        []HostState        // in the order in which they are taken
-	Others       []lifecycle.Outage // hosts that are out and not among Hosts
-	OutUnknown   string             // error of the last [Rollout.Out]; empty when it succeeded
+	Hosts        []HostState        // in start order
+	Others       []lifecycle.Outage // unavailable hosts that are not among Hosts
+	OutUnknown   string             // error of the last [Rollout.Unavailable] call; empty if it succeeded
 	Paused       string             // by whom and why; empty when not paused
 	Canceled     string             // by whom and why; empty when not canceled
 	Halted       string             // why the rollout halted; empty when it has not
@@ -39,7 +39,7 @@ type HostState struct {
 	State    lifecycle.State   // of its run, when it failed; Refused if the host could not be planned
 	Kind     lifecycle.Kind    // of the error, when it failed
 	Message  string            // the error, or who skipped the host and why
-	Late     bool              // the host exceeded its deadline and was told to stop
+	Late     bool              // the host exceeded its deadline and was canceled
 	Held     string            // by whom and why the host is held; empty when not held
 	Out      *lifecycle.Outage // nil when the host is available
 	Deferred bool              // [Rollout.Admit] does not let the host start now
@@ -60,36 +60,36 @@ func (h *HostState) isSetAside() bool {
 	return h.Held != "" || h.driverErr != nil || h.Out != nil && h.Out.By != ""
 }
 
-// isLeftOut reports whether one of [Rollout.Required] was refused or skipped.
+// isLeftOut reports whether a host in [Rollout.Required] was refused or skipped.
 func (h *HostState) isLeftOut() bool {
 	return h.Outcome == lifecycle.OutcomeSkipped && h.State == lifecycle.Refused
 }
 
-// Decision tells what a rollout does next.
+// Decision describes what a rollout does next.
 type Decision struct {
 	Start     []string        // start these hosts
 	Stop      []string        // stop these hosts, which exceeded their deadline; all other fields are then zero
-	AskHealth bool            // ask Health whether the next wave may begin
+	AskHealth bool            // call Health to learn whether the next wave may begin
 	WaitUntil time.Time       // decide again at this time at the latest; zero means only after an event
 	Blocked   bool            // nothing runs, and outages keep every host from starting
 	Halt      string          // the rollout halts now, for this reason
 	Done      bool            // the rollout has ended
-	State     lifecycle.State // with Done: [lifecycle.Done], Failed or CanceledBy
+	State     lifecycle.State // set with Done: [lifecycle.StateDone], StateFailed or StateCanceled
 	Why       []Block         // reasons why waiting hosts are not started
 }
 
-// Block is one reason why no further host is started now.
+// BlockReason is one reason why no further host is started now.
 type Block struct {
 	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window", "canary", "wave", "soak", "health",
 	// "stagger", "width", "unavailable", "per-group", "serial", "held", "out" or "driver".
 	Rule   string
 	Have   int       // for "width" and "unavailable": the current number
-	Limit  int       // and the limit
+	Limit  int       // for "width" and "unavailable": the limit
 	Until  time.Time // when the block ends by itself; zero when it does not
-	Detail string    // for people, as part of String
+	Detail string    // for display, as part of String
 }
 
-// String returns the reason for people.
+// String returns the reason for display.
 func (b Block) String() string {
 	switch {
 	case b.Rule == "width":
@@ -102,10 +102,9 @@ func (b Block) String() string {
 	return b.Detail
 }
 
-// Decide returns what a rollout does next, given its policy, its state and the time. Decide is a pure function, and takes time in
-// proportion to the number of hosts. After carrying out Start, AskHealth or Stop, update the state and call Decide again.
+// Decide returns what a rollout does next, given its policy, its state and the time. Decide is a pure function, and takes time in proportion to the number of hosts. After carrying out Start, CheckHealth or Stop, update the state and call Decide again.
 //
-// Times after now, which a clock that was set back leaves in the state, count as now; set them to now in the state too.
+// If the clock was set back, the state may contain times after now. Decide treats them as now; set them to now in the state too.
 //
 // An invalid policy is a decision to halt. Each call reads the time zone data of the policy's windows.
 func Decide(p Policy, s State, now time.Time) Decision {
@@ -116,11 +115,11 @@ func Decide(p Policy, s State, now time.Time) Decision {
 	return r.decideNext(&s, now)
 }
 
-// scheduler is a policy, prepared for the hosts of one rollout. rules is not safe for concurrent use.
+// scheduler is a policy, prepared for the hosts of one rollout. A scheduler is not safe for concurrent use.
 type scheduler struct {
 	Policy
 	width          int
-	maxUnavailable int   // of unavailable hosts
+	maxUnavailable int   // limit of unavailable hosts
 	wave           []int // by host
 	group          []int // by host
 	waves          int
@@ -137,7 +136,7 @@ type scheduler struct {
 	groupWidth []int // by group; 0 means no limit
 
 	after         [][]int // by group: the groups that must have ended before; nil when the policy has none
-	waitsForGroup []bool  // scratch, by group: one of them has not ended
+	waitsForGroup []bool  // scratch, by group: an earlier group has not ended
 }
 
 type attemptCount struct{ hosts, failed int }
@@ -147,10 +146,10 @@ type hostCounts struct {
 	running        int
 	unavailable    int
 	waiting        int // includes hosts that are held or out
-	nextWave       int // the first wave with a host that can be started now; rules.waves when there is none
+	nextWave       int // the first wave with a host that can be started now; scheduler.waves if there is none
 	lastOpenedWave int // the last wave with a host that was started
 	runningIndex   int // index of a running host, or -1
-	asideOut       int // waiting hosts that somebody took out
+	asideOut       int // waiting hosts that were taken out of service
 	canaryOpen     bool
 	canaryFail     int // from 1; 0 when no canary failed
 	all            attemptCount
@@ -237,8 +236,7 @@ func (r *scheduler) finalState(s *State, halted string) lifecycle.State {
 	return lifecycle.Done
 }
 
-// dependsOnOutages reports whether the decision needs a current answer of [Rollout.Out], which lists the
-// whole cluster. A rollout that is full, paused or waits for its time starts no host in any case.
+// dependsOnOutages reports whether the decision needs a fresh result of [Rollout.Unavailable], which lists the whole cluster. A rollout that is full, paused or waiting for its start time starts no host anyway.
 func (d *Decision) dependsOnOutages() bool {
 	if len(d.Start) > 0 || d.AskHealth || d.Blocked || d.Halt != "" {
 		return true
@@ -276,7 +274,7 @@ func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
 	c.unavailable += len(s.Others)
 }
 
-// markWaitingGroups finds the groups that wait for the end of others.
+// markWaitingGroups finds the groups that wait for earlier groups to end.
 func (r *scheduler) markWaitingGroups(s *State) {
 	if r.after == nil {
 		return
@@ -378,7 +376,7 @@ func (r *scheduler) haltReason(s *State) string {
 	return ""
 }
 
-// describeBudgetExcess tells how the number of failed hosts exceeds a, or returns "".
+// describeBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
 func (r *scheduler) describeBudgetExcess(a Amount, t attemptCount) string {
 	if (a.Count > 0 || a.Percent == 0) && t.failed > a.Count {
 		return fmt.Sprintf("%d of %d tried failed, %d accepted", t.failed, t.hosts, a.Count)
@@ -458,7 +456,7 @@ func (r *scheduler) nextStaggeredStart(s *State, now time.Time) time.Time {
 	return earlierTime(s.Hosts[s.LastStarted-1].Started, now).Add(r.Stagger)
 }
 
-// areWindowsClosed reports whether all windows are closed, and until when. The caller has called tally.
+// areWindowsClosed reports whether all windows are closed, and until when. The caller has called countHosts.
 func (r *scheduler) areWindowsClosed(now time.Time) (bool, time.Time) {
 	if len(r.windows) == 0 {
 		return false, time.Time{}
@@ -470,7 +468,7 @@ func (r *scheduler) areWindowsClosed(now time.Time) (bool, time.Time) {
 	return !r.isOpen, r.openUntil
 }
 
-// lastStartableWave returns the last wave whose hosts may be started. When there is none, gate adds the reason.
+// lastStartableWave returns the last wave whose hosts may be started. If there is none, the reason is added to d.
 func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wave int, ok bool) {
 	c := &r.counts
 	switch {
@@ -593,7 +591,7 @@ func (r *scheduler) serialGroup(s *State, wave int) int {
 	return first
 }
 
-// unavailableBlockReason names the unavailable hosts, and first those that others took out.
+// unavailableBlockReason names the unavailable hosts, beginning with those that others took out of service.
 func (r *scheduler) unavailableBlockReason(s *State, unavailable int) Block {
 	var names nameList
 	for i := range s.Hosts {
@@ -611,7 +609,7 @@ func (r *scheduler) unavailableBlockReason(s *State, unavailable int) Block {
 		"%d of %d are unavailable, the limit is %d: %s", unavailable, len(s.Hosts), r.maxUnavailable, names.String())}
 }
 
-// addSetAsideReasons names the hosts that are held or out.
+// addSetAsideReasons names the hosts that are held or out of service.
 func (r *scheduler) addSetAsideReasons(s *State, d *Decision) {
 	var held, out, barred nameList
 	for i := range s.Hosts {
@@ -639,7 +637,7 @@ func (r *scheduler) addSetAsideReasons(s *State, d *Decision) {
 	}
 }
 
-// haltIfBlockedTooLong halts a rollout that outages have blocked for longer than OutDeadline.
+// haltIfBlockedTooLong halts a rollout that outages have blocked for longer than OutageDeadline.
 func (r *scheduler) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	if !d.Blocked {
 		return
@@ -658,7 +656,7 @@ func (r *scheduler) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	d.Done, d.State = true, lifecycle.Failed // nothing runs
 }
 
-// formatBlockReasons returns the reasons for people; "" for none.
+// formatBlockReasons joins the reasons for display, and returns "" for none.
 func formatBlockReasons(why []Block) string {
 	parts := make([]string, len(why))
 	for i, b := range why {

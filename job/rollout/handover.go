@@ -36,8 +36,7 @@ func (r *Rollout) markHostsForOtherDriver(s *State) {
 	}
 }
 
-// checkHandover returns the refusal of a host if this process has nothing left to do or to wait for.
-// next is the last decision.
+// checkHandover returns a host's CheckDriver error if this process has nothing left to do or to wait for. next is the last decision.
 func (r *scheduler) checkHandover(s *State, next Decision) (refusal error) {
 	if s.Canceled != "" || next.Done || len(next.Start) > 0 {
 		return nil

@@ -11,9 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// maxHostAttempts limits how often a host's run is resumed that stopped by itself, for example because its journal failed. The
-// pauses between the attempts grow from Poll to maxHostRetryDelay, so that a run survives a journal outage of some 25 minutes. Meanwhile
-// other hosts may have to wait for this one.
+// maxHostAttempts limits how often a host's run is resumed after it stopped by itself, for example because its journal failed. The delay between attempts grows from PollInterval to maxHostRetryDelay, so that a run survives a journal outage of about 25 minutes. Meanwhile, other hosts may have to wait for this one.
 const (
 	maxHostAttempts   = 10
 	maxHostRetryDelay = 5 * time.Minute
@@ -179,7 +177,7 @@ func (h *hostRun) runOptions() []lifecycle.Option {
 	}
 }
 
-// isLockedError reports whether another driver still holds the host: of the same rollout, or of another run.
+// isLockedError reports whether another driver has locked the host, for the same rollout or for another run.
 func (h *hostRun) isLockedError(err error) bool { return errors.As(err, new(*lifecycle.LockedError)) }
 
 // checkLockedByOtherRun returns the error with which another run's lock refuses this run, or nil.

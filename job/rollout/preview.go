@@ -15,7 +15,7 @@ type Schedule struct {
 	End   time.Time  `json:"end"`            // end of the last host, or time at which the rollout halts
 	Worst Moment     `json:"worst"`          // the first moment with the most unavailable hosts
 	Left  []string   `json:"left,omitempty"` // hosts that are not started
-	Why   string     `json:"why,omitempty"`  // the reason; empty when all hosts are started
+	Why   string     `json:"why,omitempty"`  // why hosts are not started; empty if all are
 }
 
 // Slot is the time of one host's run. Waves count from 1.
@@ -41,11 +41,9 @@ type Moment struct {
 	Hosts []string  `json:"hosts"`
 }
 
-// Preview computes the schedule of [Rollout.Run] with the same decisions, and changes nothing. durations returns the expected
-// time of each host, and out lists hosts that are out all the time. Health is assumed to be good. An invalid policy or list of
-// hosts is [lifecycle.Invalid].
+// Preview computes the schedule of [Rollout.Run] with the same decisions, and changes nothing. durations returns the expected time of each host, and out lists hosts that stay out of service throughout. Health is assumed to pass. A zero start means now. Hosts that cannot be started because of out are in the schedule's NotStarted.
 //
-// Hosts that cannot be started, because of out, are in the schedule's Left. A zero start means now.
+// An invalid policy or list of hosts is [lifecycle.Invalid].
 func (r *Rollout) Preview(durations func(host string) time.Duration, start time.Time, out ...lifecycle.Outage) (Schedule, error) {
 	const op = "rollout.Preview"
 	if durations == nil {

@@ -21,25 +21,21 @@ import (
 // runKind returns the plan kind of a rollout's own run, whose steps are the hosts.
 func runKind(job Job) string { return lifecycle.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
 
-// DefaultPoll is the polling interval of a rollout that sets none.
+// DefaultPollInterval is the default of [Rollout.PollInterval].
 const DefaultPoll = 10 * time.Second
 
-// pollTimeout limits one call of [Rollout.Out] or [Rollout.Health].
+// pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Health].
 const pollTimeout = 30 * time.Second
 
-// Rollout runs a plan on each of many hosts, under a [Policy]. Each host is planned when its turn comes, and has its own run: see
-// [RunID]. The rollout itself is a run too, of the kind "job/" and its Job.Kind (default: "job/rollout"):
-// [lifecycle.StatusOf] and [Load] return its state, and [Control] pauses,
-// resumes and cancels it, and holds or skips hosts.
+// Rollout runs a plan on each of many hosts, under a [Policy]. Each host is planned when it starts, and has its own run: see [RunID]. The rollout itself is a run too, whose kind is "job/" plus Job.Kind (default: "job/rollout"). [lifecycle.StatusOf] and [Load] return its state. [Control] pauses, resumes and cancels it, and holds or skips hosts.
 //
-// While another run has a host whose turn has come, the rollout waits, and its observers are told which run that is.
+// If another run has locked the next host, the rollout waits, and tells its observers the ID of that run.
 //
-// A Rollout must not be copied or changed while it runs. Its functions are called by several goroutines at once, except
-// Out and Health, which one goroutine calls.
+// A Rollout must not be copied or changed while it runs. Its functions are called concurrently, except Unavailable and Health, which a single goroutine calls.
 //
 // [Rollout.Preview] computes the schedule. [lifecycle.DryRun] checks the plan of one host.
 type Rollout struct {
-	// ID of the rollout's run: unique, and usable as a file name. When it is empty, Run chooses one and sets ID.
+	// ID identifies the rollout's run, and must be unique and usable as a file name. If ID is empty, Run generates and sets it.
 	ID string
 	// ReadOnly declares that the hosts' plans only read, so that the rollout claims no host; see
 	// [lifecycle.Status]. A plan that writes still locks its host.
@@ -58,37 +54,28 @@ type Rollout struct {
 	// have an underscore: see [lifecycle.JobOfRun]. Default: the old run continues at the step that
 	// failed, as with [lifecycle.Retry].
 	Replan func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error)
-	// Retries reports whether a failed run continues in spite of Replan. Default: no run does.
+	// ShouldRetry reports whether a failed run continues at its failed step although Replan is set. Default: false.
 	Retries func(failed lifecycle.Status) bool
-	// Required are hosts without which the rollout is not done, such as a final action. When such a
-	// host is refused or skipped, the other hosts go on, and the rollout then ends [lifecycle.Failed].
-	// After [Reopen], the host is tried again.
+	// Required lists hosts without which the rollout is not done, such as a final action. If such a host is refused or skipped, the other hosts continue, and the rollout then ends with [lifecycle.StateFailed]. After [Reopen], the host is tried again.
 	Required []string
-	// CheckDriver returns an error for a host that this process must not work on, such as its own
-	// machine, without I/O. The rollout then does all hosts that need not wait for that host, and
-	// stops open with that error, for another driver. Default: this process may work on all hosts.
+	// CheckDriver returns an error for a host that this process must not work on, such as its own machine, and does no I/O. The rollout finishes all hosts that need not wait for that host. It then stops with that error, and stays open for another process. Default: this process may work on all hosts.
 	CheckDriver func(host string) error
-	// Planner makes the steps of a host's interrupted run again. Without Planner, an interrupted run
-	// keeps the rollout open.
+	// Planner restores the steps of a host's interrupted run. Without Planner, an interrupted run keeps the rollout open.
 	Planner lifecycle.Planner
-	// Group returns the group of a host, such as its rack. nil puts all hosts into one group.
+	// Group returns the group of a host, such as its rack. Default: one group for all hosts.
 	Group func(host string) string
-	// Out returns the hosts that are already out of service, and who took them out. A host that Out returns while this rollout is
-	// running it counts once. Out is called before every start, and every Poll unless the rollout
-	// is full, paused or waits for its time. While Out fails, no host is started. nil: no host is out.
+	// Unavailable returns the hosts that are out of service, and who took them out. A host that this rollout is running counts only once. Unavailable is called before every start, and at every poll unless the rollout is full, paused or waiting for its start time. While Unavailable fails, no host is started. Default: all hosts are available.
 	Out func(ctx context.Context) ([]lifecycle.Outage, error)
-	// Health returns nil when the next wave may begin. Health is called between waves, every Poll. nil: waves follow at once.
+	// Health returns nil when the next wave may begin. Health is called between waves, at every poll. Default: no health check.
 	Health func(ctx context.Context) error
-	// Admit is called before every decision, and at least every Poll. It may set Deferred of waiting
-	// hosts, so that later hosts start first, and must change nothing else. A preview does not call
-	// Admit. nil: hosts start in their order.
+	// Admit is called before every decision, and at least once per PollInterval. Admit may set Deferred on waiting hosts, so that later hosts start first, and must change nothing else. Preview does not call Admit. Default: hosts start in their order.
 	Admit func(ctx context.Context, s *State)
 	// Confirm is called right before the first host starts, and again after a retry and after a hold has
 	// ended. An error halts the rollout; a temporary one stops it. Package job sets Confirm.
 	Confirm func(ctx context.Context) error
 	// Options apply to every run, before the options of Run: the journal, observers, the actor.
 	Options []lifecycle.Option
-	// Poll is the polling interval for Out, Health and the journal's requests. Default: [DefaultPoll].
+	// PollInterval is the polling interval for Unavailable, Health and the journal's requests. Default: [DefaultPollInterval].
 	Poll time.Duration
 }
 
@@ -137,7 +124,7 @@ func (r *Rollout) newDriver(opts []lifecycle.Option) *driver {
 		results: make(chan hostResult), stopHosts: make(chan struct{})}
 }
 
-// planArgs is the part of a rollout that the journal keeps. A resumed rollout uses the kept args, not the program's.
+// planArgs is the part of a rollout that the journal stores. A resumed rollout uses the stored values, not the program's.
 type planArgs struct {
 	Policy Policy   `json:"policy"`
 	Hosts  []string `json:"hosts"`
@@ -232,7 +219,7 @@ type driver struct {
 	failures        map[int]error // of the hosts whose run failed in this process
 	results         chan hostResult
 	stopHosts       chan struct{} // closed: the runs of hosts stop at their next safe point, and stay open
-	stopCause       error         // why; nil while the rollout goes on
+	stopCause       error         // why the rollout stopped; nil while it runs
 	lastBlockReason string        // the last reported reason why nothing is started
 	healthAt        time.Time     // the last call of Health
 }
@@ -283,7 +270,7 @@ func (d *driver) continueRollout(ctx context.Context) error {
 	if err := d.acquireLease(ctx, records[0].Plan); err != nil {
 		return err
 	}
-	// Somebody may have driven the rollout between the first look and the lease.
+	// Another process may have driven the rollout between the first read and Acquire.
 	if records, err = d.Journal.Records(ctx, d.rollout.ID); err != nil {
 		return errors.Join(err, d.releaseLease(ctx))
 	}
@@ -391,7 +378,7 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	return state, d.finalError(state)
 }
 
-// decideAndWait makes one decision, acts on it, and waits for the next event. turn returns [lifecycle.Open] until the hosts have ended.
+// decideAndWait makes one decision, applies it, and waits for the next event. The result is [lifecycle.StateOpen] until all hosts have ended.
 func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	d.handleNewRequests(ctx)
 	d.callAdmitHook(ctx)
@@ -402,7 +389,7 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 		next = d.rules.decideNext(&d.state, d.Now())
 		if !outIsFresh && next.dependsOnOutages() {
 			d.refreshOutages(ctx)
-			d.handleNewRequests(ctx) // Out may have taken long
+			d.handleNewRequests(ctx) // Unavailable may have taken long
 			outIsFresh = true
 			continue
 		}
@@ -514,7 +501,7 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 	if !d.appendOrStop(ctx, intent) {
 		return false
 	}
-	// Until the intent was durable, a request to hold or cancel could give the host to a rival.
+	// Until the intent was durable, a request to hold or cancel could release the host to another job.
 	d.handleNewRequests(ctx)
 	if !h.isWaiting() { // skipped
 		return true
@@ -550,14 +537,14 @@ func (d *driver) stopRollout(why error) {
 	}
 }
 
-// refreshOutages asks Out, if a host waits.
+// refreshOutages calls Unavailable if any host is waiting.
 func (d *driver) refreshOutages(ctx context.Context) {
 	if d.stopCause == nil && d.state.hasWaitingHost() {
 		d.rollout.fetchOutages(ctx, d.rules.Policy, &d.state, d.index)
 	}
 }
 
-// Blocks returns the reasons why a recorded rollout starts no further host now. Blocks calls Out.
+// BlockReasons returns the reasons why a recorded rollout starts no further host now. BlockReasons calls Unavailable.
 func (r *Rollout) Blocks(ctx context.Context, s Status, now time.Time) []Block {
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
@@ -575,7 +562,7 @@ func (r *Rollout) fetchOutages(ctx context.Context, p Policy, s *State, index ma
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var out []lifecycle.Outage
-	err := guard.Call("Out", func() (err error) {
+	err := guard.Call("Unavailable", func() (err error) {
 		out, err = r.Out(ctx)
 		return err
 	})
@@ -782,7 +769,7 @@ func (d *driver) failureKind() lifecycle.Kind {
 	return lifecycle.Precondition
 }
 
-// formatSummary tells why the first hosts failed, and counts the hosts by outcome.
+// formatSummary describes the first failures, and counts the hosts by outcome.
 func (d *driver) formatSummary() string {
 	var done, skipped, left int
 	var failed nameList
@@ -805,7 +792,7 @@ func (d *driver) formatSummary() string {
 	return text
 }
 
-// reportBlockReasons reports to the observers why nothing is started, when the reason has changed. A full width is not reported.
+// reportBlockReasons tells the observers why no host is started, if the reasons have changed. Reaching MaxConcurrent is not reported.
 func (d *driver) reportBlockReasons(why []Block) {
 	why = slices.DeleteFunc(slices.Clone(why), func(b Block) bool { return b.Rule == "width" })
 	text := formatBlockReasons(why)

@@ -13,14 +13,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Job is the request from which package job makes a rollout again, in any process.
+// Job is the stored request from which package job restores a rollout, in any process.
 type Job struct {
 	Kind   string            `json:"kind,omitempty"`
 	Args   json.RawMessage   `json:"args,omitempty"`  // the spec
 	Facts  json.RawMessage   `json:"facts,omitempty"` // read from the cluster at the submission
 	Labels map[string]string `json:"labels,omitempty"`
 	Claims []string          `json:"claims,omitempty"`
-	// IgnoresRuns admits the job although a host that it does not claim has an open run.
+	// IgnoresOpenRuns admits the job even if one of its unclaimed hosts has an open run.
 	IgnoresRuns bool `json:"ignoresRuns,omitempty"`
 }
 
@@ -43,9 +43,7 @@ func RunID(rollout, host string, earlier ...string) string {
 	return rollout + "-" + host + "_" + strconv.Itoa(len(earlier)+1)
 }
 
-// Load returns the state of a rollout, from its records and requests. The hosts that are out and the
-// answer of Health are missing, because only the driver knows them. An unknown rollout, and a deleted
-// one that has ended, are [lifecycle.NotFound]. A run that is no rollout is [lifecycle.Invalid].
+// Load returns the state of a rollout, from its records and requests. Outages and the result of Health are missing, because only the driver knows them. An unknown rollout, and a deleted one that has ended, are [lifecycle.NotFound]. A run that is not a rollout is [lifecycle.Invalid].
 func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
 	s, err := loadStatus(ctx, j, id)
 	return s, lifecycle.Wrap(err, "rollout.Load", "")
@@ -129,7 +127,7 @@ func (s *State) indexByHost() map[string]int {
 	return index
 }
 
-// setOutages stores the hosts that are out. A duplicate counts once.
+// setOutages stores the hosts that are out of service. A duplicate counts once.
 func (s *State) setOutages(out []lifecycle.Outage, index map[string]int) {
 	for i := range s.Hosts {
 		s.Hosts[i].Out = nil
@@ -193,7 +191,7 @@ func (s *State) resetFailedHosts() {
 	}
 }
 
-// describeLeftOutHosts tells which required hosts were left out and why, or returns "".
+// describeLeftOutHosts names the required hosts that were refused or skipped, with the reasons, or returns "".
 func (s *State) describeLeftOutHosts() string {
 	var hosts nameList
 	for i := range s.Hosts {

@@ -27,7 +27,7 @@ type heldLock struct {
 	head      lifecycle.Head // zero before the first record
 }
 
-// Acquire makes owner the driver of target, as [lifecycle.Journal] says.
+// Acquire implements [lifecycle.Journal].
 func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	const op = "etcdjournal.Acquire"
 	if err := contract.CheckAcquire(ctx, target, run, owner); err != nil {
@@ -50,7 +50,7 @@ func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifec
 	return l.Lease, nil
 }
 
-// tryAcquire is one attempt, which sets the epoch and the head of l.
+// tryAcquire makes one attempt, and sets the epoch and the summary in l.
 func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLock) error {
 	now, err := j.readLockState(ctx, c, l.Target, l.Run)
 	if err != nil {
@@ -88,7 +88,7 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLoc
 	return err
 }
 
-// lockState is what etcd has about a target and a run, at one revision.
+// lockState is the state of a target and a run in etcd, at one revision.
 type lockState struct {
 	last               lifecycle.Lease // of the target
 	run                storedSummary   // zero for a run without records
@@ -191,7 +191,7 @@ func (j *Journal) findLock(ctx context.Context, lease lifecycle.Lease) (*heldLoc
 	return l, ctx.Err()
 }
 
-// Holds asks a quorum of etcd whether the lease is valid, as [lifecycle.Journal] says.
+// CheckLease implements [lifecycle.Journal] with a quorum read.
 func (j *Journal) Holds(ctx context.Context, lease lifecycle.Lease) error {
 	l, err := j.findLock(ctx, lease)
 	if err == nil {
@@ -209,11 +209,10 @@ func (j *Journal) Holds(ctx context.Context, lease lifecycle.Lease) error {
 			return nil
 		})
 	}
-	return lifecycle.Wrap(err, "etcdjournal.Holds", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(err, "etcdjournal.CheckLease", contract.TargetHost(lease.Target))
 }
 
-// Release gives the target up, also when ctx is canceled. If etcd does not answer, Release returns
-// nil, and the journal frees the target as soon as etcd answers again.
+// Release unlocks the target, even if ctx is canceled. If etcd does not answer, Release returns nil, and the journal unlocks the target as soon as etcd answers again.
 func (j *Journal) Release(ctx context.Context, lease lifecycle.Lease) error {
 	j.mu.Lock()
 	l := j.held[lease]

@@ -13,7 +13,7 @@ import (
 // pageSize is the maximum number of summaries in one answer of etcd.
 const pageSize = 5000
 
-// Find returns the runs that match q, as [lifecycle.Journal] says.
+// Find implements [lifecycle.Journal].
 func (j *Journal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
 	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.Wrap(err, "etcdjournal.Find", "")
@@ -95,7 +95,7 @@ func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.Head {
 	return heads
 }
 
-// refreshOpenRuns replaces the summaries of open runs, which an index has as of their opening.
+// refreshOpenRuns replaces the summaries of open runs, because an index has their state at the time of opening.
 func (j *Journal) refreshOpenRuns(ctx context.Context, c *clientv3.Client, heads []lifecycle.Head, revision int64) error {
 	if !slices.ContainsFunc(heads, func(h lifecycle.Head) bool { return h.State == lifecycle.Open }) {
 		return nil

@@ -42,17 +42,15 @@ type Config struct {
 	// Credentials are needed for https. The client certificate is read for each new connection, so
 	// it may rotate. While it cannot be read, the last one is used. The CA is read once.
 	Credentials lifecycle.Credentials
-	// Prefix begins all keys, and must end in "/". Each managed cluster needs its own, and none may
-	// begin with another. Default: [DefaultPrefix].
+	// Prefix is the prefix of all keys, and must end in "/". Each managed cluster needs its own prefix, and no prefix may begin with another. Default: [DefaultPrefix].
 	Prefix string
-	// Lease is the time, in whole seconds, after which a silent process loses its runs. etcd raises it
-	// to 1.5 election timeouts. Default: [DefaultLease].
+	// Lease is the time, in whole seconds, after which an unresponsive process loses its runs. etcd raises it to at least 1.5 election timeouts. Default: [DefaultLease].
 	Lease time.Duration
 	// Timeout limits the retries of one request. Default: [DefaultTimeout].
 	Timeout time.Duration
 }
 
-// Check refuses a wrong configuration as [lifecycle.Invalid], without I/O.
+// Check returns a [lifecycle.Invalid] error for an invalid configuration, and does no I/O.
 func (c Config) Check() error {
 	isNotHTTP := func(endpoint string) bool { return !strings.HasPrefix(endpoint, "http://") }
 	isNotHTTPS := func(endpoint string) bool { return !etcdconn.IsSecure(endpoint) }
@@ -90,7 +88,7 @@ type Journal struct {
 
 var _ lifecycle.Journal = (*Journal)(nil)
 
-// New returns a Journal, and does no I/O. Each call reports a wrong cfg: see [Config.Check].
+// New returns a Journal, and does no I/O. If cfg is invalid, every call of the Journal returns the error of [Config.Check].
 func New(cfg Config) *Journal {
 	cfg.Endpoints = slices.Clone(cfg.Endpoints)
 	cfg.Prefix = cmp.Or(cfg.Prefix, DefaultPrefix)
@@ -181,11 +179,10 @@ func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err
 
 const retryInterval = 100 * time.Millisecond
 
-// errStaleRead makes retry repeat an attempt whose reads are out of date.
+// errStaleRead makes withRetry repeat an attempt whose reads are out of date.
 var errStaleRead = errors.New("the keys changed during each attempt")
 
-// withRetry calls attempt until it succeeds, fails for good, or Timeout has passed. The first attempt
-// is short, so that a member that hangs does not cost the lease. Later ones get more time.
+// withRetry calls attempt until it succeeds, fails permanently, or Timeout has passed. The first attempt is short, so that a hanging member does not cost the lease. Later attempts get more time.
 func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *clientv3.Client) error) error {
 	if err := ctx.Err(); err != nil {
 		return err

@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Append writes rec after the run's last record, as [lifecycle.Journal] says.
+// Append implements [lifecycle.Journal].
 func (j *Journal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "etcdjournal.Append", contract.TargetHost(lease.Target))
 }
@@ -87,7 +87,7 @@ func (j *Journal) summaryOps(l *heldLock, head lifecycle.Head) ([]clientv3.Op, e
 	return ops, err
 }
 
-// Records returns the records of run, as [lifecycle.Journal] says.
+// Records implements [lifecycle.Journal].
 func (j *Journal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := j.readRecords(ctx, run)
 	return recs, lifecycle.Wrap(err, "etcdjournal.Records", "")

@@ -10,8 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Remove removes an ended run, as [lifecycle.Journal] says. etcd reuses the space after its next
-// compaction. If an answer of etcd is lost, Remove may remove the run and return NotFound.
+// Remove implements [lifecycle.Journal]. etcd reuses the space after its next compaction. If an answer of etcd is lost, Remove may remove the run and return NotFound.
 func (j *Journal) Remove(ctx context.Context, h lifecycle.Head) error {
 	err := lifecycle.CheckRunID(h.Run)
 	if err == nil {

@@ -74,9 +74,7 @@ func (j *Journal) renewSession(ctx context.Context, c *clientv3.Client, id clien
 	return err
 }
 
-// removeStrayLocks removes the locks of this session that nobody holds: those of a Release that
-// failed, and of an Acquire that was applied after it had failed. They would last as long as the
-// process.
+// removeStrayLocks removes this session's unused locks: those of a failed Release, and of an Acquire that etcd applied after the call had failed. Otherwise, they would last as long as the process.
 func (j *Journal) removeStrayLocks(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
 	for _, prefix := range []string{j.keys.runLockKey(""), j.keys.targetLockKey("")} {
 		locks, err := c.Get(ctx, prefix, clientv3.WithPrefix())

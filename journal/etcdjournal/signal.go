@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Signal records a request to the driver of run, as [lifecycle.Journal] says.
+// Signal implements [lifecycle.Journal].
 func (j *Journal) Signal(ctx context.Context, run string, req lifecycle.Request) error {
 	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "etcdjournal.Signal", "")
 }
@@ -35,7 +35,7 @@ func (j *Journal) appendRequest(ctx context.Context, run string, req lifecycle.R
 	return err
 }
 
-// Signals returns the requests to run, oldest first.
+// Signals implements [lifecycle.Journal].
 func (j *Journal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	requests, err := j.readRequests(ctx, run)
 	return requests, lifecycle.Wrap(err, "etcdjournal.Signals", "")

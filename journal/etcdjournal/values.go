@@ -91,7 +91,7 @@ func gunzipIfCompressed(value []byte) ([]byte, error) {
 	return io.ReadAll(r)
 }
 
-// decodeSummary returns a summary that cannot be read as an open run with an Err.
+// decodeSummary decodes the summary of a run. An unreadable summary becomes an open run with an Err.
 func decodeSummary(kv *mvccpb.KeyValue) lifecycle.Head {
 	var stored storedSummary
 	if err := decodeValue(kv, &stored); err != nil {

@@ -12,8 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal/internal/contract"
 )
 
-// Wait waits for a change with a watch, as [lifecycle.Journal] says. Wait returns after one lease
-// time at the latest, because a watch on a member that hangs stays silent.
+// Wait implements [lifecycle.Journal] with an etcd watch. Wait returns after Config.Lease at the latest, because a watch on a hanging member stays silent.
 func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, err := j.waitForChange(ctx, run, seen)
 	if err != nil {
@@ -43,7 +42,7 @@ func (j *Journal) waitForChange(ctx context.Context, run string, seen int64) (in
 	}
 }
 
-// countKeys is the version of a run, whose keys only grow in number.
+// countKeys returns the number of a run's keys, which only grows and so serves as its version.
 func (j *Journal) countKeys(ctx context.Context, prefix string) (version, revision int64, err error) {
 	resp, err := j.getWithRetry(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
@@ -52,7 +51,7 @@ func (j *Journal) countKeys(ctx context.Context, prefix string) (version, revisi
 	return resp.Count, resp.Header.Revision, nil
 }
 
-// hashKeys is the version of the open runs and their drivers.
+// hashKeys returns a checksum of the open runs and their drivers, which serves as their version.
 func (j *Journal) hashKeys(ctx context.Context, prefix string) (version, revision int64, err error) {
 	resp, err := j.getWithRetry(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {

@@ -14,14 +14,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Store opens and breaks the journals under test. Its functions are called by one goroutine at a time.
+// Store opens the journals under test, and simulates failures. Its functions are never called concurrently.
 type Store struct {
 	// Open returns a journal on the store, as in a process that has just started. Two journals share nothing but the store.
 	Open func() lifecycle.Journal
 	// Crash simulates the sudden death of the process that uses j, without Release. Crash returns when the store can have
 	// noticed, for example when j's leases have expired.
 	Crash func(j lifecycle.Journal)
-	// Expire ends j's leases while its process lives. nil for a store whose leases do not expire.
+	// Expire ends j's leases without killing its process. Leave Expire nil for a store whose leases do not expire.
 	Expire func(j lifecycle.Journal)
 }
 
@@ -128,7 +128,7 @@ func (s *journalSuite) testAppendAndRead() {
 	}
 }
 
-// fullRecords returns records with every field set, and text that needs care.
+// fullRecords returns records with every field set, and with text that needs escaping.
 func fullRecords() []lifecycle.Record {
 	awkward := "line\nbreak, \"quotes\", <&> ü \u2028 \x00"
 	step := lifecycle.StepRecord{ID: "wipe", Summary: "erase the disks", Effect: lifecycle.OneShot}
@@ -209,7 +209,7 @@ func (s *journalSuite) testLockedTargetIsRefused() {
 			s.expectLockedBy(err, want)
 		}
 	}
-	s.appendAndExpect(j, lease, newPlanRecord(target))   // the refused ones took nothing
+	s.appendAndExpect(j, lease, newPlanRecord(target))   // the refused attempts changed nothing
 	s.mustAcquire(s.store.Open(), "ncn-w002", "r3", bob) // another target is free
 }
 
@@ -313,7 +313,7 @@ func (s *journalSuite) testForeignLeaseIsRefused() {
 	s.expectEqualJSON("records", len(s.mustReadRecords(other, "r1")), 2)
 }
 
-// testRefusedAcquireLocksNothing checks that attempts that are refused do not make Acquire refuse the run that may have the target.
+// testRefusedAcquireLocksNothing checks that refused attempts do not block the run that may have the target.
 func (s *journalSuite) testRefusedAcquireLocksNothing() {
 	j := s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
@@ -327,7 +327,7 @@ func (s *journalSuite) testRefusedAcquireLocksNothing() {
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				if _, err := other.Acquire(ctx, target, run, bob); err == nil {
-					s.Errorf("%s got a target whose run r1 is open", run)
+					s.Errorf("%s acquired a target whose run r1 is open", run)
 					return
 				}
 			}
@@ -339,7 +339,7 @@ func (s *journalSuite) testRefusedAcquireLocksNothing() {
 			continue
 		}
 		if err != nil {
-			s.Errorf("refused, and nobody drives the target: %v", err)
+			s.Errorf("Acquire was refused although the target has no driver: %v", err)
 			break
 		}
 		s.requireNoError(j.Release(s.ctx, lease))
@@ -539,7 +539,7 @@ func (s *journalSuite) testSignals() {
 		asker := s.store.Open()
 		wg.Go(func() {
 			if err := asker.Signal(s.ctx, "r1", want[0]); err != nil {
-				s.Errorf("ask: %v", err)
+				s.Errorf("Signal: %v", err)
 			}
 		})
 	}
@@ -638,7 +638,7 @@ func (s *journalSuite) mustAcquire(j lifecycle.Journal, target, run, owner strin
 	return lease
 }
 
-// appendAndExpect appends rec, and expects the error's kind where one is given. Holds must agree.
+// appendAndExpect appends rec, and expects the given error kind, or success. CheckLease must agree with Append.
 func (s *journalSuite) appendAndExpect(j lifecycle.Journal, lease lifecycle.Lease, rec lifecycle.Record, want ...lifecycle.Kind) {
 	s.Helper()
 	holds := j.Holds(s.ctx, lease)
@@ -666,7 +666,7 @@ func (s *journalSuite) requireNoError(err error) {
 	}
 }
 
-// expectErrorKind expects an error of that kind that is one line and an *Error.
+// expectErrorKind expects a one-line *Error of the given kind.
 func (s *journalSuite) expectErrorKind(err error, want lifecycle.Kind) {
 	s.Helper()
 	var e *lifecycle.Error
@@ -690,7 +690,7 @@ func (s *journalSuite) expectLockedBy(err error, want lifecycle.LockedError) {
 	s.expectEqualJSON("holder", *held, want)
 }
 
-// expectEqualJSON compares as JSON, which is what a journal keeps.
+// expectEqualJSON compares values as JSON, which is the form that a journal stores.
 func (s *journalSuite) expectEqualJSON(what string, got, want any) {
 	s.Helper()
 	g, err := json.Marshal(got)

@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Summarize returns the head of a run, without its Owner. recs must not be empty.
+// Summarize returns the summary of a run, without its Owner. recs must not be empty.
 func Summarize(recs []lifecycle.Record) lifecycle.Head {
 	first, last := &recs[0], &recs[len(recs)-1]
 	h := lifecycle.Head{Run: first.Run, State: lifecycle.Open, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time}
@@ -26,8 +26,7 @@ func compareNewestFirst(a, b lifecycle.Head) int {
 	return cmp.Or(b.Began.Compare(a.Began), strings.Compare(b.Run, a.Run))
 }
 
-// SelectPage sorts the heads that match q, and applies After and Limit. after is the head of
-// q.After, which may no longer match.
+// SelectPage sorts the summaries that match q, and applies After and Limit. after is the summary of q.After, which may no longer match.
 func SelectPage(heads []lifecycle.Head, q lifecycle.Query, after lifecycle.Head) []lifecycle.Head {
 	isCursor := func(h lifecycle.Head) bool { return h.Run == q.After }
 	if q.After != "" && !slices.ContainsFunc(heads, isCursor) {
