@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -35,7 +34,7 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 	case errors.As(err, &held) && held.Run == id, StateOf(err) == CanceledBy:
 		return nil
 	case err == nil:
-		return Errorf(Precondition, op, status.Target, "run %s was done before it could be canceled", id)
+		return Errorf(Precondition, op, status.Target, "run %s completed before it could be canceled", id)
 	case StateOf(err) == "": // the run was not continued here
 		now, unread := StatusOf(ctx, c.Journal, id)
 		switch {
@@ -65,83 +64,4 @@ func readJournalWithRetry(ctx context.Context, read func(context.Context) error)
 		err := read(ctx)
 		return err == nil, "", err
 	})
-}
-
-// Status is the state of a run and its steps, computed from the run's records.
-type Status struct {
-	Run     string       `json:"run"`
-	Kind    string       `json:"kind"`
-	Target  string       `json:"target"`
-	State   State        `json:"state"`
-	Actor   string       `json:"actor,omitempty"`
-	Began   time.Time    `json:"began"`
-	Last    time.Time    `json:"last"` // time of the last record
-	Epoch   int64        `json:"epoch"`
-	Message string       `json:"message,omitempty"` // why the run ended
-	Steps   []StepStatus `json:"steps"`
-	// ReadOnly marks a run that changes nothing and does not lock its target.
-	ReadOnly bool `json:"readOnly,omitempty"`
-}
-
-// StepStatus is the state of one step of a run.
-type StepStatus struct {
-	StepRecord
-	Begun   bool      `json:"begun,omitempty"` // the step has an intent record but no result, so its effect may or may not have happened
-	Outcome Outcome   `json:"outcome,omitempty"`
-	Message string    `json:"message,omitempty"`
-	Time    time.Time `json:"time,omitzero"` // time of the step's last record
-}
-
-// StatusOf returns the state of a run. An unknown run is [NotFound].
-func StatusOf(ctx context.Context, j Journal, id string) (Status, error) {
-	records, err := j.Records(ctx, id)
-	if err != nil {
-		return Status{}, err
-	}
-	return Summarize(records), nil
-}
-
-// Summarize returns the state of a run, computed from its records alone.
-func Summarize(records []Record) Status {
-	s := Status{State: Open}
-	index, steps := map[string]int{}, 0
-	for _, r := range records {
-		s.Last, s.Epoch = r.Time, max(s.Epoch, r.Epoch)
-		if r.Plan != nil {
-			if s.Run == "" {
-				s.Run, s.Kind, s.Target, s.Actor, s.Began = r.Run, r.Plan.Kind, r.Plan.Target, r.Actor, r.Time
-				s.ReadOnly = r.Plan.ReadOnly
-			}
-			before := map[string]StepStatus{} // the plan of a rollout can change
-			for _, step := range s.Steps {
-				before[step.ID] = step
-			}
-			clear(index)
-			s.Steps, steps = nil, len(r.Plan.Steps)
-			for _, step := range slices.Concat(r.Plan.Steps, r.Plan.Finally) {
-				status := before[step.ID]
-				status.StepRecord = step
-				index[step.ID] = len(s.Steps)
-				s.Steps = append(s.Steps, status)
-			}
-		}
-		switch r.Type {
-		case RecordIntent, RecordResult:
-			if i, ok := index[r.Step]; ok {
-				step := &s.Steps[i]
-				step.Time, step.Outcome, step.Message = r.Time, r.Outcome, r.Message
-				step.Begun = r.Type == RecordIntent
-			}
-		case RecordEnd:
-			s.State, s.Message = r.State, r.Message
-		case RecordRetry:
-			s.State, s.Message = Open, ""
-			for i := range s.Steps {
-				if step := &s.Steps[i]; step.Outcome == OutcomeFailed || i >= steps {
-					*step = StepStatus{StepRecord: step.StepRecord}
-				}
-			}
-		}
-	}
-	return s
 }

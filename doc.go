@@ -1,7 +1,8 @@
-// Package lifecycle takes the nodes of a cluster through maintenance: back up, drain, wipe, reboot, restore. The operations on
-// nodes are in package ncn. This package executes a plan, which is a list of steps for one node, so that an interrupted run can
-// be resumed. The package also defines the types that the other packages share: errors, nodes, commands, events and the journal's
-// interface.
+// Package lifecycle takes the nodes of a cluster through maintenance: back up, drain, wipe, reboot,
+// restore. The operations on nodes are in package ncn. This package runs a [Plan], which is a list
+// of steps for one node, and records its progress in a [Journal], so that an interrupted run can be
+// resumed. The package also defines the types that the other packages share: [Error], [Node],
+// [Command], [Event] and [Secret].
 //
 //	site := &ncn.Site{
 //		Inventory: csm.NewInventory(csm.Config{Gateway: gw, Tokens: tokens}),
@@ -14,17 +15,26 @@
 //		Journal:   journal.NewDir("/var/lib/lifecycle/journal"),
 //	}
 //	err := ncn.Rebuild(ctx, site.Host("ncn-w001"), ncn.Worker)
-//	// Killed anywhere, the run continues where it stopped, and has each effect at most once:
+//	// After a crash at any point, continue the run. No destructive step is repeated.
 //	err = site.Resume(ctx, run)
 //
-// # The map
+// # Terms
+//
+//   - A run is one execution of a plan. [Run] starts it, [Resume] continues it after an interruption,
+//     [Retry] continues it after a failure, and [Cancel] ends it early.
+//   - The target of a run is the thing that the run changes, usually a node.
+//   - The driver of a run is the process that has its [Lease]. A target has at most one driver.
+//   - An intent is the record that a step is about to make its change.
+//   - A safe point is a moment at which a run can stop: between two steps, or at [SafePoint].
+//
+// # Packages
 //
 // Packages at the first level are named for what they do, packages at the second level for what they talk to.
 //
 //	lifecycle   shared types, and the run of one plan
 //	job/        admits, runs and shows every request; jobs outlive the program
 //	    rollout/    the scheduler: many hosts under a policy; preview
-//	journal/    where runs are kept and found: a directory, memory;  journaltest/ checks others
+//	journal/    journals in a directory and in memory; journaltest/ tests other implementations
 //	    etcdjournal/   in etcd, for several controllers
 //	power/      verified power transitions and boot device
 //	    ipmi/ redfish/   over IPMI, over Redfish
@@ -57,18 +67,21 @@
 //	    membss/ memetcd/   its boot parameter store and its etcd, usable on their own
 //	    sim/        the simulator: seeded schedules, crashes, faults
 //	power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/, etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
-//	            what every implementation of an interface must do
+//	            conformance suites for implementations of the interfaces
 //	examples/   a module of its own: the lab (the cluster on loopback), the command line ncnctl, a REST server
 //	internal/   plumbing; itest (real software), vmtest (a virtual node) and bench (peers) are modules of their own
 //
-// Arrows: lifecycle <- {job/rollout, journal} <- job <- {ncn, crus}; lifecycle <- {power, bss, backup,
+// Dependencies: lifecycle <- {job/rollout, journal} <- job <- {ncn, crus}; lifecycle <- {power, bss, backup,
 // kube, etcd} <- ncn <- maintenance; lifecycle <- bootsrv;
-// fakes imports the cores, and nothing imports fakes. Only packages at the second level know a wire or a vendor.
+// fakes imports the first-level packages, and nothing imports fakes. Only packages at the second level depend on a protocol or a vendor.
 //
-// # What holds
+// # Guarantees
 //
-// A plan is data and the steps made from them. The intent of each effect is durable before the effect, and its result after. When
-// an answer was lost, the run first checks whether the effect happened, and never repeats it blindly. Finally steps undo
-// temporary changes however the run ends. The cluster is the truth: the journal keeps only intents, and facts that the cluster
-// can no longer tell. This module is deliberately no workflow engine; inside one, call its functions as activities.
+//   - A step's intent is durable before its effect, and its result is recorded afterwards.
+//   - After a lost answer, the run checks whether the effect happened, and never repeats it blindly.
+//   - Finally steps undo temporary changes, however the run ends.
+//   - The cluster is the source of truth. The journal stores only intents, results, and facts that
+//     can no longer be read from the cluster.
+//
+// This module is not a workflow engine. Inside one, call its functions as activities.
 package lifecycle

@@ -45,7 +45,7 @@ func splitHostList(list string) (patterns []string) {
 
 func expandPattern(pattern string, limit int) ([]string, error) {
 	if pattern == "" || len(pattern) > 4096 {
-		return nil, fmt.Errorf("a name has %d characters", len(pattern))
+		return nil, fmt.Errorf("a name has %d characters: want 1 to 4096", len(pattern))
 	}
 	names := []string{""}
 	for rest := pattern; rest != ""; {

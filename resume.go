@@ -35,7 +35,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	}
 	was := records[0].Plan
 	if records[0].Type != RecordPlan || was == nil {
-		return Errorf(Internal, op, "", "the first record of run %s is no plan: repair or remove it", id)
+		return Errorf(Internal, op, "", "the first record of run %s is not a plan: repair or remove the run", id)
 	}
 	if err := checkCanContinue(records, again); err != nil {
 		return Wrap(err, op, was.Target)

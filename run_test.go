@@ -398,7 +398,7 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 	}
 }
 
-// A dry run calls Done and Before, and neither Do nor the journal.
+// A dry run calls Done and Precondition, and neither Do nor the journal.
 func TestDryRun(t *testing.T) {
 	s := newScriptedPlan()
 	s.done["b"] = true

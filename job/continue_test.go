@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// serviceWith returns a service of the shop whose rollouts are changed by edit.
+// serviceWith returns a service of the test site whose rollouts are changed by edit.
 func (s *testSite) serviceWith(edit func(*rollout.Rollout)) *job.Service {
 	d := s.jobDefinition()
 	build := d.Rollout

@@ -1,27 +1,31 @@
-// Package job admits, runs and shows requests for work on hosts. A request is data, a [Spec]. The
-// [Service] records it in a journal as a job, which outlives the program that submitted it.
+// Package job admits, runs and reports work on hosts. A [Spec] describes the work. The [Service]
+// records the spec in a journal as a job, which outlives the program that submitted it.
 //
 //	jobs := job.New(journal, ncn.Kind(site), crus.Kind(compute), maintenance.Kind(config))
 //	id, err := jobs.Submit(ctx, spec) // returns at once; any process that calls Serve drives the job
 //	err = jobs.Run(ctx, spec)         // or: submit the job, and drive it here
 //
-// A [Kind] turns a Spec into a [rollout.Rollout], which runs one plan for each host. [Define] makes
-// a kind of your own. All kinds have the same [Status] and the same controls.
+// A [Kind] turns a Spec into a [rollout.Rollout], which runs one plan for each host. Use [Define] to
+// add a kind of your own. All kinds have the same [Status] and the same controls. To drive a job
+// means to execute it: a job has at most one driver, which is a process.
 //
 // # Admission
 //
-// Every job has claims: its hosts, and other names that its kind adds, such as groups of nodes.
+// Every job claims its hosts, and any other names that its kind adds, such as groups of nodes.
 //
-//   - A spec that equals the spec of an open job joins that job. A client can safely repeat a request.
-//   - A claim that an open job has too is refused: [lifecycle.Conflict], with a [lifecycle.LockedError]
-//     that names the job. A host with an open run is refused in the same way.
-//   - The claim on a host ends when the job has finished with that host, or holds it back. A canceled
-//     job keeps only the hosts that it has begun.
-//   - A job with a start time claims from that time on. Submit refuses it only for a rival with the
-//     same start. If a rival has one of its claims when that time comes, the job halts.
-//   - A job that only reads claims nothing, and is always admitted.
+//   - If an open job has an equal spec, the request joins that job. A client can therefore safely
+//     repeat a request.
+//   - If an open job has one of the claims, the request is refused: [lifecycle.Conflict], with a
+//     [lifecycle.LockedError] that names the job. A host with an open run is refused in the same way.
+//   - The claim on a host ends when the job has finished with the host, or holds it. A canceled job
+//     keeps only the hosts that it has begun.
+//   - The claims of a scheduled job begin at its start time. Submit refuses such a job only if a
+//     competing job has the same start. If another job has one of the claims at the start time, the
+//     scheduled job halts.
+//   - A read-only job claims nothing, and is always admitted.
 //
-// The rule applies to [Service.Submit], to controls that take hosts up again, and to single runs
-// ([RunPlan]), in all processes that share the journal. The driver applies the rule once more right
-// before the first change, when its own record is durable. So two rivals never both go ahead.
+// These rules apply to [Service.Submit], to controls that claim hosts again, and to single runs
+// ([RunPlan]), across all processes that share the journal. The driver checks the rules once more
+// right before the first change, when its own record is durable. So two competing jobs never both
+// proceed.
 package job

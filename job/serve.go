@@ -141,7 +141,7 @@ func (s *jobServer) reportError(id string, err error) {
 		s.reported[id] = err.Error()
 		what := "this process cannot drive the job: "
 		if id == "" {
-			what = "the journal fails: "
+			what = "the journal failed: "
 		}
 		s.observers.Tell(lifecycle.Event{
 			Time: s.runConfig().Now(), Type: lifecycle.EventWait, Run: id,

@@ -72,7 +72,7 @@ func (s *Service) findKind(name string) (Kind, error) {
 		return s.kinds[i], nil
 	}
 	if name == "" {
-		return Kind{}, lifecycle.NotFound.Errorf("a program began this rollout with code of its own; run that program again")
+		return Kind{}, lifecycle.NotFound.Errorf("this rollout has no job kind, so only the program that began it can drive it; run that program again")
 	}
 	return Kind{}, lifecycle.NotFound.Errorf("this program is not configured for jobs of the kind %q", name)
 }

@@ -186,7 +186,7 @@ func (j *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) 
 	name := j.targetFile(target, "door")
 	door, err := j.waitForLock(ctx, name, os.O_RDWR, acquireTimeout)
 	if errors.Is(err, errFileLocked) {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing was started: other processes have been trying to take it for %v: try "+
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing was started: other processes have been trying to lock the target for %v: try "+
 			"again, and if that does not help, find them with fuser %s", acquireTimeout, name)
 	}
 	return door, j.ioError("nothing was started", err)

@@ -103,7 +103,7 @@ func decodeLine(payload []byte, v any) error {
 		return contract.NewerFormatError(head.Version)
 	}
 	if head.Version < 1 {
-		return newCorruptionError("format %d never existed", head.Version)
+		return newCorruptionError("invalid format version %d", head.Version)
 	}
 	dec := json.NewDecoder(bytes.NewReader(payload))
 	dec.DisallowUnknownFields()
@@ -111,7 +111,7 @@ func decodeLine(payload []byte, v any) error {
 		return newCorruptionError("the JSON is malformed: %v", err)
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return newCorruptionError("something follows the JSON")
+		return newCorruptionError("extra data follows the JSON")
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func parseRecords(file, run string, data []byte) ([]lifecycle.Record, int64, err
 		}
 		switch {
 		case rec.Run != run:
-			return newCorruptionError("the record is of run %q", rec.Run)
+			return newCorruptionError("the record belongs to run %q", rec.Run)
 		case rec.Rev != n:
 			return newCorruptionError("the record has rev %d", rec.Rev)
 		case rec.Epoch < epoch:

@@ -18,5 +18,5 @@
 // it is back. An action may restart its host, if the restart begins, or is scheduled with shutdown(8),
 // within 30 seconds (6 times Site.Settle) after the action ends. The gate "may go down" is asked before
 // each action. A host that works is uncordoned also when the session fails or is canceled. The first
-// failure ends the session, and [job.Service.Retry] goes on at the step that failed.
+// failure ends the session, and [job.Service.Retry] resumes at the step that failed.
 package maintenance

@@ -72,7 +72,7 @@ func parseDownload(text string) (d download, err error) {
 
 func (c Config) checkDownloads(list []string) error {
 	if len(list) > 0 && (c.Source == nil || c.Folder == "") {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "this program takes no downloads; configure a folder and a source for them")
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "this program does not support downloads; configure a folder and a source for them")
 	}
 	seen := map[string]bool{}
 	for _, text := range list {
@@ -233,7 +233,7 @@ func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, erro
 	got := hex.EncodeToString(sum.Sum(nil))
 	if got != cmp.Or(d.sha256, got) {
 		return "", lifecycle.Precondition.Errorf(
-			"the content has the SHA-256 %s, and the session wants %s: see who changed it", got, d.sha256)
+			"the content has the SHA-256 %s, and the session wants %s: find out who changed the file", got, d.sha256)
 	}
 	return got, f.CloseAtomicallyReplace()
 }

@@ -49,7 +49,7 @@ func (c Config) checkRegistered(m Session) error {
 		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program has no workflow %q", m.Workflow)
 	}
 	if len(m.Download) > 0 && c.Source == nil {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program fetches no downloads")
+		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program does not support downloads")
 	}
 	return nil
 }

@@ -467,20 +467,20 @@ func TestRefusals(t *testing.T) {
 			`{"hosts": ["../w001"]}`:                             "not the name of a host",
 			`{"hosts": ["ncn-w001.example.org"]}`:                "ncn-w001.example.org", // a host of another site
 			`{"state": "SCALE_IN"}`:                              "want MAINTENANCE",
-			`{"maintenance_at": "soon"}`:                         "no time",
+			`{"maintenance_at": "soon"}`:                         "invalid time",
 			`{"workflow": "vnf"}`:                                "no workflow",
 			`{"action": []}`:                                     "no field",
 			`{"actions": [{"plugin": "x"}]}`:                     "no plug-in",
 			`{"actions": [{"plugin": "prepare"}]}`:               "want pre, host or post",
 			`{"actions": [{"plugin": "reboot", "type": "pre"}]}`: "must be host",
 			`{"actions": [{"plugin": "prepare", "type": "pre"}, {"plugin": "prepare", "type": "pre"}]}`: "named twice",
-			`{"download": ["https://example.org/a"]}`:                                                   "takes no downloads",
+			`{"download": ["https://example.org/a"]}`:                                                   "does not support downloads",
 			`[]`:                               "not a JSON object",
 			`{"hosts": "ncn-w001"}`:            "the field hosts has the wrong type: found string, want list",
 			`{"hosts": [1]}`:                   "the field hosts has the wrong type: found number, want string",
 			`{"actions": [{"plugin": ["x"]}]}`: "the field actions.plugin has the wrong type: found list, want string",
 			`{"metadata": 1}`:                  "the field metadata has the wrong type: found number, want object",
-			`{"maintenance_at": 5}`:            "no time",
+			`{"maintenance_at": 5}`:            "invalid time",
 		} {
 			session := mustParseSession(t, twoHosts)
 			err := session.Merge([]byte(change))

@@ -133,7 +133,7 @@ func TestPostRebuildRefuses(t *testing.T) {
 		"a device":         {"/dev/null", "not a regular file of at most 1 GiB"},
 		"text":             {write("text", []byte("<html>404</html>")), "no rpm package"},
 		"half a package":   {write("half", rpm[:150]), "no rpm package"},
-		"an option's name": {write("option", fakes.RPM("--eval", "1", "1", "noarch")), "missing or none"},
+		"an option's name": {write("option", fakes.RPM("--eval", "1", "1", "noarch")), "missing or invalid"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

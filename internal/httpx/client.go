@@ -87,7 +87,7 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 		return Response{}, c.err
 	}
 	if err := ctx.Err(); err != nil {
-		return Response{}, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s was not asked: %w", c.cfg.Service, err)
+		return Response{}, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "no request was sent to %s: %w", c.cfg.Service, err)
 	}
 	resp, token, err := c.sendWithToken(ctx, r)
 	if err != nil {

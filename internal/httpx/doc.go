@@ -1,5 +1,6 @@
-// Package httpx is the plumbing that the HTTP adapters of this module share: it sends one JSON request to one service,
-// with a token, a deadline, a cap on the answer, and an error of the right [lifecycle.Kind].
+// Package httpx is the HTTP client that this module's adapters share. It sends one JSON request to
+// one service, with a token, a timeout and a size limit for the response, and returns errors of the
+// right [lifecycle.Kind].
 //
 //	c := httpx.New(httpx.Config{Service: "BSS", URL: "https://gw/apis/bss", HTTP: client, Tokens: tokens})
 //	var list []Entry
@@ -7,12 +8,13 @@
 //
 // Rules for all adapters:
 //
-//   - Only what is safe to repeat is repeated: reads, requests marked Repeatable, and requests of which nothing was sent
-//     or which were turned away with 429. A write whose answer is lost is [lifecycle.Unknown]; the caller looks.
-//   - A 401 makes it ask once for a fresh token. Any other answer stands.
+//   - Only safe requests are retried: reads, requests marked Repeatable, requests of which nothing
+//     was sent, and requests that were rejected with 429. A write whose response is lost is
+//     [lifecycle.Unknown], and the caller checks its effect.
+//   - After a 401, the request is sent once more with a fresh token.
 //   - Redirects are followed for reads only, and never to another host or from https to http.
-//   - An answer that is not JSON is refused, because services behind gateways answer 200 for paths they do not know.
-//   - No error carries a query, user information, a token, or the body of a successful answer.
+//   - A response that is not JSON is an error, because gateways answer 200 for unknown paths.
+//   - No error contains a query, user information, a token, or the body of a successful response.
 //
-// See [Client.Do] for the kinds, and [StatusError] for the service's own words.
+// See [Client.Do] for the error kinds, and [StatusError] for the service's message.
 package httpx

@@ -29,7 +29,7 @@ const (
 	maxWait        = 5 * time.Second
 )
 
-var errTooLarge = errors.New("the answer is larger than any that the service should give")
+var errTooLarge = errors.New("the answer exceeds the size limit")
 
 // restrictClient returns a copy of hc that has a timeout, and follows redirects only for reads on the same host and scheme. Most redirects would turn a write into a read that looks like a success.
 func restrictClient(hc *http.Client, timeout time.Duration) *http.Client {
@@ -137,7 +137,7 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 	switch {
 	case !r.isSafeToRepeat() && !seen.isUnsent(err):
 		return lifecycle.Errorf(lifecycle.Unknown, "", "",
-			"%s was sent and its answer lost (%w): look at what is there before sending it again", c.describeRequest(r), err)
+			"%s was sent and its answer lost (%w): check whether it took effect before sending it again", c.describeRequest(r), err)
 	case ctx.Err() != nil:
 		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for the answer to %s: %w", c.describeRequest(r), err)
 	case errors.Is(err, errTooLarge):

@@ -74,15 +74,15 @@ func isGatewayStatus(status int) bool {
 func (c *Client) adviceForStatus(kind lifecycle.Kind, status int) string {
 	switch {
 	case status >= 300 && status < 400:
-		return "it is not followed; configure the URL of the service itself"
+		return "the redirect is not followed; configure the URL of the service itself"
 	case kind == lifecycle.Unauthenticated:
 		return "check the client and its secret"
 	case kind == lifecycle.Denied:
-		return "ask for the right to do this, or use another client"
+		return "request the permission, or use another client"
 	case kind == lifecycle.Unknown:
-		return "look at what is there before sending it again"
+		return "check whether the request took effect before sending it again"
 	case kind == lifecycle.Unavailable:
-		return "look at the log of " + c.cfg.Service + " and try again"
+		return "check the log of " + c.cfg.Service + " and try again"
 	case kind == lifecycle.NotFound:
 		return "check the name, and that the URL leads to " + c.cfg.Service
 	}

@@ -1,13 +1,15 @@
-// Package mutant puts known bugs back into the code: those that broke the systems that this module replaces, or their
-// neighbours. The sources are free of them. Each bug is a patch in the folder bugs, and says which invariant it breaks:
+// Package mutant injects known bugs, to prove that the tests catch them. The bugs come from the
+// systems that this module replaces, and from related ones. The sources do not contain them: each
+// bug is a patch in the directory bugs, and names the invariant that it breaks:
 //
 //	if mutant.On("no-fence") {
 //		return nil // as if this driver could not have been replaced
 //	}
 //
-// `make mutants` applies all patches to copies of the sources, which `go test -overlay` compiles in. Its tests turn each bug on
-// and demand that [fakes.Cluster.Check] reports the invariant; without a bug it reports nothing. A bug that survives fails the
-// build, and so does a patch that no longer applies: make it again from the changed source.
+// `make mutants` applies all patches to copies of the sources, which `go test -overlay` compiles in.
+// The tests enable each bug in turn, and require that [fakes.Cluster.Check] reports the invariant,
+// and nothing without the bug. An undetected bug fails the build. So does a patch that no longer
+// applies: regenerate it from the changed source.
 //
 // [fakes.Cluster.Check]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes#Cluster.Check
 package mutant

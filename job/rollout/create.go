@@ -56,7 +56,7 @@ func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rol
 		return err
 	}
 	if len(records) != old.rev || old.State == lifecycle.Open {
-		return lifecycle.Conflict.Errorf("somebody else has continued job %s", old.Run)
+		return lifecycle.Conflict.Errorf("job %s was continued by another process", old.Run)
 	}
 	requests, err := lifecycle.Signals(ctx, d.Journal, old.Run)
 	if err == nil {

@@ -407,7 +407,7 @@ func (r *scheduler) formatFailedHosts(s *State, wave int) string {
 // decideStarts chooses the hosts to start, and adds the reasons when there are none.
 func (r *scheduler) decideStarts(s *State, now time.Time, d *Decision) {
 	if s.OutUnknown != "" {
-		d.addBlockReason(Block{Rule: "out-unknown", Detail: "the hosts that are out are unknown: " + s.OutUnknown})
+		d.addBlockReason(Block{Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutUnknown})
 		d.Blocked = r.counts.running == 0
 		return
 	}

@@ -2,7 +2,7 @@
 // service at once, orders them in canaries and waves, restricts starts to time windows, and halts the rollout when too many hosts
 // fail.
 //
-//	r := &rollout.Rollout{Hosts: hosts, Policy: rollout.Policy{Width: 5, Canary: 1}, Plan: plan, Planner: planner}
+//	r := &rollout.Rollout{Hosts: hosts, Policy: rollout.Policy{MaxConcurrent: 5, Canary: 1}, Plan: plan, Planner: planner}
 //	err := r.Run(ctx, lifecycle.WithJournal(journal))
 //
 // A host is any name with a plan: a node, a group of nodes that boot together, an action between two groups.

@@ -33,7 +33,7 @@ func TestMutantsOfDecide(t *testing.T) {
 	}
 }
 
-// A resumed rollout keeps the Width of its policy.
+// A resumed rollout keeps the MaxConcurrent of its policy.
 func TestMutantResumeLosesWidth(t *testing.T) {
 	for name, want := range map[string]int{"": 2, "resume-loses-width": 6} {
 		mutant.Set(name)

@@ -75,7 +75,7 @@ func (p Policy) Check() error {
 func (p Policy) validate() error {
 	const op = "rollout.Policy"
 	for what, n := range map[string]int64{
-		"MaxConcurrent": int64(p.Width), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.PerGroup), "Budget.MinTried": int64(p.Budget.MinTried),
+		"the width": int64(p.Width), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.PerGroup), "Budget.MinTried": int64(p.Budget.MinTried),
 		"Waves.Soak": int64(p.Waves.Soak), "Stagger": int64(p.Stagger), "HostDeadline": int64(p.HostDeadline),
 		"HealthDeadline": int64(p.HealthDeadline), "OutageDeadline": int64(p.OutDeadline),
 	} {

@@ -40,7 +40,7 @@ func TestAmount(t *testing.T) {
 	}
 }
 
-// Reading and writing an Amount gives the same Amount.
+// Reading and writing an IntOrPercent gives the same value.
 func FuzzParseAmount(f *testing.F) {
 	for _, text := range []string{"", "3", "25%", "3,25%", "25%,3", "007"} {
 		f.Add(text)

@@ -86,7 +86,7 @@ type Rollout struct {
 // The error is nil when the rollout is [lifecycle.Done]: every host succeeded, was skipped, or failed within the budget.
 // Otherwise it carries a [lifecycle.StateError] with the state:
 //   - [lifecycle.Failed]: the policy halted the rollout, and the error says why;
-//   - [lifecycle.CanceledBy]: somebody canceled the rollout;
+//   - [lifecycle.CanceledBy]: the rollout was canceled;
 //   - [lifecycle.Open]: the rollout was stopped, or lost its journal or its lease; run it again to resume.
 //
 // A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of hosts,
@@ -659,7 +659,7 @@ func (d *driver) waitForRunningHosts(ctx context.Context) {
 				names.addName(d.state.Hosts[i].Host)
 			}
 		}
-		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "stopping: waits for a safe point of " + names.String()})
+		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "stopping: waiting for a safe point of " + names.String()})
 	}
 	for len(d.running) > 0 {
 		d.handleHostResult(ctx, <-d.results)

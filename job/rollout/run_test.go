@@ -123,7 +123,7 @@ func TestRolloutOfBrokenHosts(t *testing.T) {
 	})
 }
 
-// While Out fails, no host is started, and the rollout halts after OutDeadline.
+// While Unavailable fails, no host is started, and the rollout halts after OutageDeadline.
 func TestRolloutOutFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
@@ -132,8 +132,8 @@ func TestRolloutOutFails(t *testing.T) {
 		began := time.Now()
 		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
 		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
-		require.ErrorContains(t, err, "nothing could be started for 1h0m0s: the hosts that are out are unknown: connection refused")
-		require.True(t, f.hasEventText("no new start: the hosts that are out are unknown: connection refused"))
+		require.ErrorContains(t, err, "nothing could be started for 1h0m0s: cannot determine which hosts are out of service: connection refused")
+		require.True(t, f.hasEventText("no new start: cannot determine which hosts are out of service: connection refused"))
 		require.Zero(t, f.countStartedHosts())
 		require.Equal(t, time.Hour, time.Since(began))
 	})
@@ -313,7 +313,7 @@ func TestRolloutHealthDeadline(t *testing.T) {
 	})
 }
 
-// PerGroup limits the hosts of one group, and Serial runs one group after the other.
+// MaxPerGroup limits the hosts of one group, and Serial runs one group after the other.
 func TestRolloutGroups(t *testing.T) {
 	rack := func(host string) string { return string(host[3]%2 + 'a') }
 	t.Run("spread", func(t *testing.T) {

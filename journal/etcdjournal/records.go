@@ -110,7 +110,7 @@ func (j *Journal) readRecords(ctx context.Context, run string) ([]lifecycle.Reco
 			return nil, err
 		}
 		if rec := &recs[i]; rec.Run != run || rec.Rev != int64(i+1) {
-			return nil, corruptionError(kv, "record %d of run %s stands in the place of record %d", rec.Rev, rec.Run, i+1)
+			return nil, corruptionError(kv, "found record %d of run %s, want record %d", rec.Rev, rec.Run, i+1)
 		}
 	}
 	return recs, nil

@@ -54,29 +54,29 @@ func (j *Dir) lockRequests(ctx context.Context, run string) (file, error) {
 	name := j.requestFile(run)
 	file, err := j.waitForLock(ctx, name, os.O_RDWR|os.O_APPEND, signalTimeout)
 	if errors.Is(err, errFileLocked) {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing was asked: another process has been writing to %s for %v: find "+
+		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the request was not recorded: another process has been writing to %s for %v: find "+
 			"it with fuser and end it", name, signalTimeout)
 	}
-	return file, j.ioError("nothing was asked", err)
+	return file, j.ioError("the request was not recorded", err)
 }
 
 func (j *Dir) writeRequest(file file, run string, line []byte) error {
 	data, err := io.ReadAll(file)
 	if err != nil {
-		return j.ioError("nothing was asked", err)
+		return j.ioError("the request was not recorded", err)
 	}
 	_, size, err := parseRequests(j.requestFile(run), run, data)
 	if err != nil {
 		return err
 	}
 	if err := file.Truncate(size); err != nil { // a torn tail
-		return j.ioError("nothing was asked", err)
+		return j.ioError("the request was not recorded", err)
 	}
 	if err := writeAll(file, line); err != nil {
 		if undo := file.Truncate(size); undo != nil {
 			return j.errRequestOutcomeUnknown(run, fmt.Errorf("%w, and removing the partial request failed: %w", err, undo))
 		}
-		return j.ioError("nothing was asked", err)
+		return j.ioError("the request was not recorded", err)
 	}
 	if err := cmp.Or(file.Sync(), j.syncDir(filepath.Dir(j.requestFile(run)))); err != nil {
 		return j.errRequestOutcomeUnknown(run, err)

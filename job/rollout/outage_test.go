@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// Out lists the whole cluster. A rollout calls Out right before each start, and not while it is full
+// Unavailable lists the whole cluster. A rollout calls Unavailable right before each start, and not while it is full
 // or waits for its time.
 func TestOutIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -206,7 +206,7 @@ func addSingleReplicaPod(w *fakes.Cluster) kube.Pod {
 	return kube.Pod{}
 }
 
-// bugsTestedElsewhere are the exhibits whose scenes need what only their own package has.
+// bugsTestedElsewhere lists the bugs whose tests need the internals of their own package.
 var bugsTestedElsewhere = map[string]string{
 	"fsync-skipped":           "journal.TestMutantFsyncSkipped",
 	"torn-tail-accepted":      "journal.TestMutantTornTailAccepted",
