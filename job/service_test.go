@@ -439,7 +439,7 @@ func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
 		p, began := s.startClient(t), time.Now()
 		status, err := p.Describe(t.Context(), p.mustSubmit(t, newFlashSpec("w1")))
 		require.NoError(t, err)
-		require.Contains(t, status.WaitsFor, "unknown")
+		require.Contains(t, status.WaitsFor, "cannot determine")
 		require.Less(t, time.Since(began), 10*time.Second)
 	})
 }

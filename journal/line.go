@@ -103,7 +103,7 @@ func decodeLine(payload []byte, v any) error {
 		return contract.NewerFormatError(head.Version)
 	}
 	if head.Version < 1 {
-		return newCorruptionError("invalid format version %d", head.Version)
+		return newCorruptionError("format %d is invalid", head.Version)
 	}
 	dec := json.NewDecoder(bytes.NewReader(payload))
 	dec.DisallowUnknownFields()

@@ -13,7 +13,7 @@ import (
 // outside an action. A new plan then loses no action that is half done, and repeats no operation.
 func failedInOperation(run lifecycle.Status) bool {
 	i := slices.IndexFunc(run.Steps, func(s lifecycle.StepStatus) bool { return !hasSucceeded(s) })
-	operation := slices.IndexFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == isBackStep })
+	operation := slices.IndexFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == waitHealthyStep })
 	return i >= 0 && i < operation && !strings.HasPrefix(run.Steps[i].ID, actionPrefix) &&
 		!strings.HasPrefix(run.Steps[i].ID, waitUpPrefix)
 }

@@ -163,16 +163,16 @@ func (t sessionRun) planHost(ctx context.Context, name string) (*lifecycle.Plan,
 
 // Steps of the operations that take a host out of service, and return it.
 const (
-	drainStep     = "drain"
-	mayGoDownStep = "safe-to-stop"
-	isBackStep    = "wait-healthy"
-	uncordonStep  = "uncordon"
+	drainStep       = "drain"
+	safeToStopStep  = "safe-to-stop"
+	waitHealthyStep = "wait-healthy"
+	uncordonStep    = "uncordon"
 )
 
 // insertActions puts the host's actions between the gates of a plan: those before the operation's own
-// plug-in right after "may go down", and the others right before "is back".
+// plug-in right after "safe-to-stop", and the others right before "wait-healthy".
 func (t sessionRun) insertActions(p *lifecycle.Plan) error {
-	if indexOfStep(p, mayGoDownStep) < 0 || indexOfStep(p, isBackStep) < 0 {
+	if indexOfStep(p, safeToStopStep) < 0 || indexOfStep(p, waitHealthyStep) < 0 {
 		return lifecycle.Precondition.Errorf("the host is off, wiped or armed; return it to service first")
 	}
 	host := t.Site.Host(p.Target)
@@ -206,8 +206,8 @@ func (t sessionRun) insertActions(p *lifecycle.Plan) error {
 	}
 	first = t.skipIfDoneEarlier(first) // a new plan follows only a run that has not reached the others
 	keepCordonIfUnknown(p, slices.Concat(first, last))
-	p.Steps = slices.Insert(p.Steps, indexOfStep(p, isBackStep), last...)
-	p.Steps = slices.Insert(p.Steps, indexOfStep(p, mayGoDownStep)+1, first...)
+	p.Steps = slices.Insert(p.Steps, indexOfStep(p, waitHealthyStep), last...)
+	p.Steps = slices.Insert(p.Steps, indexOfStep(p, safeToStopStep)+1, first...)
 	return nil
 }
 
@@ -240,7 +240,7 @@ func waitUpStep(host ncn.Host, plugin string) lifecycle.Step {
 // withSafetyGates repeats the drain and the safety gate of p right before each effect: the run may have been interrupted, or its operation may have returned the host to service.
 func withSafetyGates(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
 	guards := slices.DeleteFunc(slices.Clone(p.Steps), func(s lifecycle.Step) bool {
-		return s.ID != drainStep && s.ID != mayGoDownStep
+		return s.ID != drainStep && s.ID != safeToStopStep
 	})
 	for i, s := range steps {
 		if s.Effect == lifecycle.Read || s.Do == nil {

@@ -70,7 +70,7 @@ func decodeValue(kv *mvccpb.KeyValue, v any) error {
 	case format.Version > lifecycle.JournalVersion:
 		return lifecycle.Precondition.Errorf("etcd key %s: %w", kv.Key, contract.NewerFormatError(format.Version))
 	case format.Version < 1:
-		return corruptionError(kv, "invalid format version %d", format.Version)
+		return corruptionError(kv, "format %d is invalid", format.Version)
 	}
 	dec := json.NewDecoder(bytes.NewReader(text))
 	dec.DisallowUnknownFields()
