@@ -22,29 +22,29 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 	if err != nil {
 		return Wrap(err, op, "")
 	}
-	if status.State != Open {
+	if status.State != StateOpen {
 		return Errorf(Precondition, op, status.Target, "run %s has ended %s", id, status.State)
 	}
-	if err := c.Journal.Signal(ctx, id, Request{Action: ActionCancel, Actor: c.Actor, Because: because, Time: c.Now().UTC()}); err != nil {
+	if err := c.Journal.Signal(ctx, id, Request{Action: ActionCancel, Actor: c.Actor, Reason: because, Time: c.Now().UTC()}); err != nil {
 		return Wrap(err, op, status.Target)
 	}
 	err = Resume(ctx, id, planner, opts...)
 	var held *LockedError
 	switch {
-	case errors.As(err, &held) && held.Run == id, StateOf(err) == CanceledBy:
+	case errors.As(err, &held) && held.Run == id, StateOf(err) == StateCanceled:
 		return nil
 	case err == nil:
 		return Errorf(Precondition, op, status.Target, "run %s completed before it could be canceled", id)
 	case StateOf(err) == "": // the run was not continued here
 		now, unread := StatusOf(ctx, c.Journal, id)
 		switch {
-		case unread == nil && now.State == CanceledBy: // its driver has just ended it
+		case unread == nil && now.State == StateCanceled: // its driver has just ended it
 			return nil
-		case unread == nil && now.State != Open:
+		case unread == nil && now.State != StateOpen:
 			return Errorf(Precondition, op, now.Target, "run %s has ended %s", id, now.State)
 		}
 		recorded := fmt.Errorf("the cancellation is recorded, and takes effect when the run is resumed by a program that has its steps: %w", err)
-		return Errorf(KindOf(err), op, status.Target, "%w", &StateError{id, Open, recorded})
+		return Errorf(KindOf(err), op, status.Target, "%w", &StateError{id, StateOpen, recorded})
 	}
 	return err
 }

@@ -20,7 +20,7 @@ type Command struct {
 	// Stdout receives the output while the script runs. Default: the output is returned in [Result].
 	Stdout io.Writer
 	// ReadOnly declares that the script changes nothing. Package fakes then accepts the command outside a step's Do.
-	Reads bool
+	ReadOnly bool
 	// HostKeys, when not empty, are the only host keys to accept for this call, in authorized_keys form.
 	HostKeys []string
 	// AcceptUnknownHost accepts any host key that is not revoked, for this call only. Use it to identify a reinstalled node before storing [Result.HostKey]. The host is not authenticated, so Args, Stdin and HostKeys must be empty.

@@ -14,20 +14,20 @@ type Credentials interface {
 }
 
 // StaticCredentials implements [Credentials] with a fixed map.
-type FixedCredentials map[string]Credential
+type StaticCredentials map[string]Credential
 
 // Credential returns the named credential, or a [NotFound] error.
-func (c FixedCredentials) Credential(_ context.Context, name string) (Credential, error) {
+func (c StaticCredentials) Credential(_ context.Context, name string) (Credential, error) {
 	found, ok := c[name]
 	if !ok {
-		return found, Errorf(NotFound, "lifecycle.FixedCredentials", "", "there is no credential %q: add it", name)
+		return found, Errorf(NotFound, "lifecycle.StaticCredentials", "", "there is no credential %q: add it", name)
 	}
 	return found, nil
 }
 
 // Invalidator is an optional interface of a [Credentials] that caches secrets. After a secret is rejected, call Invalidate with its name, so that the next Credential call reads the secret again. Invalidate ignores names that are not cached, does no I/O, and is safe for concurrent use.
-type Forgetter interface {
-	Forget(name string)
+type Invalidator interface {
+	Invalidate(name string)
 }
 
 // TokenSource supplies bearer tokens. Token may return a cached token that is still valid. If fresh is true, the server has rejected the last token, and Token must fetch a new one. Implementations are safe for concurrent use.

@@ -11,10 +11,10 @@ type Verdict string
 
 // The possible results of a dry run for a step.
 const (
-	WouldDo   Verdict = "would do"
-	InPlace   Verdict = "in place already"
-	AtItsTurn Verdict = "checked when its turn comes"
-	WouldFail Verdict = "refused"
+	VerdictWouldRun    Verdict = "would do"
+	VerdictAlreadyDone Verdict = "in place already"
+	VerdictDeferred    Verdict = "checked when its turn comes"
+	VerdictRefused     Verdict = "refused"
 )
 
 // Forecast describes what a run would do with one step.
@@ -42,10 +42,10 @@ func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 		}
 		f := Forecast{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
 		f.Verdict, f.Detail = d.forecastStep(ctx, s)
-		if changes && f.Verdict == InPlace {
-			f.Verdict, f.Detail = AtItsTurn, "in place now, but earlier steps may undo it"
+		if changes && f.Verdict == VerdictAlreadyDone {
+			f.Verdict, f.Detail = VerdictDeferred, "in place now, but earlier steps may undo it"
 		}
-		changes = changes || s.Effect != Read && f.Verdict != InPlace
+		changes = changes || s.Effect != Read && f.Verdict != VerdictAlreadyDone
 		out = append(out, f)
 	}
 	return out, nil
@@ -58,23 +58,23 @@ func (d *driver) forecastStep(parent context.Context, s Step) (Verdict, string) 
 		done, err := s.Done(ctx)
 		switch {
 		case errors.Is(err, NotYet):
-			return AtItsTurn, ""
+			return VerdictDeferred, ""
 		case err != nil:
-			return WouldFail, err.Error()
+			return VerdictRefused, err.Error()
 		case done:
-			return InPlace, ""
+			return VerdictAlreadyDone, ""
 		}
 	}
-	if s.Before != nil {
-		switch err := s.Before(ctx); {
+	if s.Precondition != nil {
+		switch err := s.Precondition(ctx); {
 		case errors.Is(err, NotYet):
-			return AtItsTurn, ""
+			return VerdictDeferred, ""
 		case err != nil:
-			return WouldFail, err.Error()
+			return VerdictRefused, err.Error()
 		}
 	}
 	if s.Effect == Read {
-		return AtItsTurn, ""
+		return VerdictDeferred, ""
 	}
-	return WouldDo, ""
+	return VerdictWouldRun, ""
 }

@@ -80,7 +80,7 @@ func ExampleDryRun() {
 				Done: func(context.Context) (bool, error) { return true, nil },
 				Do:   func(context.Context) error { return nil }},
 			{ID: "enter", Summary: "go in", Effect: lifecycle.OneShot,
-				Before: func(context.Context) error {
+				Precondition: func(context.Context) error {
 					return lifecycle.Errorf(lifecycle.Precondition, "visit.Enter", "hall", "nobody is at home")
 				},
 				Do: func(context.Context) error { return nil }},

@@ -67,7 +67,7 @@ func LastRecord(ctx context.Context, step string) Record {
 }
 
 // NotifyWaiting tells the run's observers which condition a step is waiting for, and why the condition does not hold yet. Outside a run, NotifyWaiting does nothing.
-func Notify(ctx context.Context, waitingFor, why string) {
+func NotifyWaiting(ctx context.Context, waitingFor, why string) {
 	d, ok := ctx.Value(driverKey{}).(*driver)
 	if !ok {
 		return
@@ -81,7 +81,7 @@ func Notify(ctx context.Context, waitingFor, why string) {
 }
 
 // SetStepMessage attaches a text to the result of the current step, in the journal and in events. Use the message for facts that an operator must know, such as a check that could not be made. The last call wins, and a step that fails has its error text instead. Outside a run, SetStepMessage does nothing.
-func Remark(ctx context.Context, text string) {
+func SetStepMessage(ctx context.Context, text string) {
 	if d, ok := ctx.Value(driverKey{}).(*driver); ok {
 		d.stepMessage.Store(text)
 	}

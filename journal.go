@@ -25,12 +25,12 @@ type Journal interface {
 	// Records returns the records of run, oldest first, or NotFound. The error for a corrupt record names its location.
 	Records(ctx context.Context, run string) ([]Record, error)
 	// CheckLease returns nil only if Append would accept the lease now. A lease that was released, has expired or was superseded is a Conflict. CheckLease reads no records.
-	Holds(ctx context.Context, lease Lease) error
+	CheckLease(ctx context.Context, lease Lease) error
 
 	// Find returns the runs that match q, newest first: by the time of the first record, and then by ID. With a Target, the runs that locked the target are ordered by epoch instead, because clocks can be wrong. Find sees every Append that has returned, so it must not answer from a cache. A corrupt run is part of the result, not an error: see [RunSummary.Err].
-	Find(ctx context.Context, q Query) ([]Head, error)
+	Find(ctx context.Context, q Query) ([]RunSummary, error)
 	// Remove deletes an ended run and its requests, which frees its ID. A run that has a driver, or has changed since Find returned h, is a Conflict. An open run is a Precondition error. See [Prune].
-	Remove(ctx context.Context, h Head) error
+	Remove(ctx context.Context, h RunSummary) error
 
 	// Signal durably stores a request for the driver of run, such as a cancellation, and needs no lease. An unknown run is NotFound. The driver reads requests between steps, and at each [SafePoint].
 	Signal(ctx context.Context, run string, req Request) error
@@ -57,10 +57,10 @@ type Lease struct {
 
 // Request is a message to the driver of a run; see [Journal.Signal].
 type Request struct {
-	Action  string    `json:"action"` // for example [ActionCancel]
-	Actor   string    `json:"actor"`
-	Because string    `json:"because,omitempty"`
-	Time    time.Time `json:"time"`
+	Action string    `json:"action"` // for example [ActionCancel]
+	Actor  string    `json:"actor"`
+	Reason string    `json:"because,omitempty"`
+	Time   time.Time `json:"time"`
 }
 
 // RecordType is the kind of a record.
@@ -88,15 +88,15 @@ type Record struct {
 	Actor   string     `json:"actor,omitempty"`   // the user or program that requested the run
 	Request string     `json:"request,omitempty"` // the caller's request ID
 
-	Plan    *PlanRecord `json:"plan,omitempty"`    // in plan records, and in a retry record that changes a rollout
-	Step    string      `json:"step,omitempty"`    // in intent and result records
-	Outcome Outcome     `json:"outcome,omitempty"` // in result records
-	State   State       `json:"state,omitempty"`   // in end records, and in the result of a rollout's failed host
-	Kind    Kind        `json:"kind,omitempty"`    // the kind of the error, if any
-	Message string      `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
-	Asked   int         `json:"asked,omitempty"`   // in retry records: the number of earlier requests, which are ignored
-	HostRev int64       `json:"hostRev,omitempty"` // in a rollout's intents: the last Rev of the host's run so far
-	HostRun string      `json:"hostRun,omitempty"` // in a rollout's intents: the ID of the host's run, unless it is the first
+	Plan        *PlanRecord `json:"plan,omitempty"`    // in plan records, and in a retry record that changes a rollout
+	Step        string      `json:"step,omitempty"`    // in intent and result records
+	Outcome     Outcome     `json:"outcome,omitempty"` // in result records
+	State       State       `json:"state,omitempty"`   // in end records, and in the result of a rollout's failed host
+	Kind        Kind        `json:"kind,omitempty"`    // the kind of the error, if any
+	Message     string      `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
+	OldRequests int         `json:"asked,omitempty"`   // in retry records: the number of earlier requests, which are ignored
+	HostRev     int64       `json:"hostRev,omitempty"` // in a rollout's intents: the last Rev of the host's run so far
+	HostRun     string      `json:"hostRun,omitempty"` // in a rollout's intents: the ID of the host's run, unless it is the first
 }
 
 // PlanRecord is the stored form of a [Plan].
@@ -141,11 +141,11 @@ type State string
 
 // The states of a run. All except StateOpen are final.
 const (
-	Open       State = "open"        // running, or stopped and resumable
-	Done       State = "done"        // every step is done
-	Refused    State = "refused"     // a precondition failed before anything was changed
-	Failed     State = "failed"      // a step failed after something was changed
-	CanceledBy State = "canceled"    // the run was canceled on request
-	Undecided  State = "unknown"     // an effect may or may not have happened, and no check could tell
-	NeedsHuman State = "needs-human" // a Finally step failed, so an operator must clean up
+	StateOpen       State = "open"        // running, or stopped and resumable
+	StateDone       State = "done"        // every step is done
+	StateRefused    State = "refused"     // a precondition failed before anything was changed
+	StateFailed     State = "failed"      // a step failed after something was changed
+	StateCanceled   State = "canceled"    // the run was canceled on request
+	StateUnknown    State = "unknown"     // an effect may or may not have happened, and no check could tell
+	StateNeedsHuman State = "needs-human" // a Finally step failed, so an operator must clean up
 )

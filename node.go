@@ -67,13 +67,13 @@ func CheckName(name string) error {
 type Outage struct {
 	Host string `json:"host"`
 	// By names the person or program that deliberately took the host out of service, such as "ops". A rollout does not start the host until it is back in service. If By is empty, the host has failed by itself, and may be started.
-	By  string `json:"by,omitempty"`
-	Why string `json:"why,omitempty"` // for display: "cordoned"
+	By     string `json:"by,omitempty"`
+	Reason string `json:"why,omitempty"` // for display: "cordoned"
 }
 
 // String returns the host, the reason, and the name of the person or program.
 func (o Outage) String() string {
-	why := cmp.Or(o.Why, "out")
+	why := cmp.Or(o.Reason, "out")
 	if o.By != "" {
 		why += " by " + o.By
 	}

@@ -109,13 +109,13 @@ func (noJournal) Acquire(_ context.Context, target, run, owner string) (Lease, e
 }
 func (noJournal) Append(context.Context, Lease, Record) error        { return nil }
 func (noJournal) Release(context.Context, Lease) error               { return nil }
-func (noJournal) Holds(context.Context, Lease) error                 { return nil }
-func (noJournal) Find(context.Context, Query) ([]Head, error)        { return nil, nil }
+func (noJournal) CheckLease(context.Context, Lease) error            { return nil }
+func (noJournal) Find(context.Context, Query) ([]RunSummary, error)  { return nil, nil }
 func (noJournal) Signals(context.Context, string) ([]Request, error) { return nil, nil }
 func (noJournal) Records(_ context.Context, run string) ([]Record, error) {
 	return nil, errNoJournal(run)
 }
-func (noJournal) Remove(_ context.Context, h Head) error                { return errNoJournal(h.Run) }
+func (noJournal) Remove(_ context.Context, h RunSummary) error          { return errNoJournal(h.Run) }
 func (noJournal) Signal(_ context.Context, run string, _ Request) error { return errNoJournal(run) }
 
 func (noJournal) Wait(ctx context.Context, _ string, seen int64) (int64, error) {

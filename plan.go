@@ -30,7 +30,7 @@ type Step struct {
 	// Done reports whether the step's effect has already happened, and must change nothing. If Done returns false, the run calls Do. So while an effect that a killed process began is still in progress, Done must wait, or return an [Unavailable] error, which is retried. Default: no check is possible.
 	Done func(ctx context.Context) (bool, error)
 	// Precondition returns an error if the step must not run, and must change nothing. In a dry run, Precondition returns [NotYet] for a condition that depends on an earlier step. Default: no precondition.
-	Before func(ctx context.Context) error
+	Precondition func(ctx context.Context) error
 	// Do makes the change. Unless the Effect is Read, the run records the step's intent before it calls Do.
 	Do func(ctx context.Context) error
 	// Timeout limits Done, Precondition and Do together. The check after a failed Do gets the same time again. Default: [DefaultStepTimeout].

@@ -43,26 +43,26 @@ func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, 
 // run and all later ones are needed too: the next rebuild, for example, restores the labels that a
 // failed rebuild recorded. Jobs are exempt from the second rule, because each has its own target.
 // The runs of a job stay as long as the job, whose retry needs them.
-func selectExpired(heads []Head, before time.Time) []Head {
+func selectExpired(heads []RunSummary, before time.Time) []RunSummary {
 	type series struct{ target, kind string }
 	lastDone := map[series]time.Time{}
 	for _, h := range heads {
-		if h.State == Open && h.Began.Before(before) {
+		if h.State == StateOpen && h.Began.Before(before) {
 			before = h.Began
 		}
-		if s := (series{h.Target, h.Kind}); h.State == Done && h.Began.After(lastDone[s]) {
+		if s := (series{h.Target, h.Kind}); h.State == StateDone && h.Began.After(lastDone[s]) {
 			lastDone[s] = h.Began
 		}
 	}
 	keptJobs := map[string]bool{}
 	for _, h := range heads {
-		keptJobs[h.Run] = IsJob(h.Kind) && (h.State == Open || !h.Ended.Before(before))
+		keptJobs[h.Run] = IsJob(h.Kind) && (h.State == StateOpen || !h.Ended.Before(before))
 	}
-	var expired []Head
+	var expired []RunSummary
 	for _, h := range slices.Backward(heads) {
 		superseded := h.Began.Before(lastDone[series{h.Target, h.Kind}]) || IsJob(h.Kind)
 		job, _ := JobOfRun(h.Run, h.Target)
-		if h.State != Open && superseded && h.Ended.Before(before) && !keptJobs[job] {
+		if h.State != StateOpen && superseded && h.Ended.Before(before) && !keptJobs[job] {
 			expired = append(expired, h)
 		}
 	}

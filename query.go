@@ -40,8 +40,8 @@ type Query struct {
 
 // Matches reports whether the run has the query's Target, Kind and Open. A run whose plan cannot be
 // read matches any Target and Kind.
-func (q Query) Matches(h Head) bool {
-	if q.Open && h.State != Open {
+func (q Query) Matches(h RunSummary) bool {
+	if q.Open && h.State != StateOpen {
 		return false
 	}
 	if h.Err != nil && h.Kind == "" {
@@ -53,7 +53,7 @@ func (q Query) Matches(h Head) bool {
 }
 
 // RunSummary is the summary of a run that [Journal.Find] returns.
-type Head struct {
+type RunSummary struct {
 	Run      string
 	Target   string // of the first plan record
 	Kind     string // of the first plan record

@@ -33,7 +33,7 @@ func TestPlanThatOnlyReadsTakesNoLock(t *testing.T) {
 			}), in))
 
 			err := lifecycle.Run(ctx, plan("r2", lifecycle.Read, idle), in, lifecycle.WithStop(stop))
-			require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 			require.NoError(t, lifecycle.Run(ctx, plan("w2", lifecycle.Idempotent, func() {
 				require.NoError(t, lifecycle.Cancel(ctx, "r2", replan, "a test", in))
 				require.NoError(t, lifecycle.Retry(ctx, "r2", replan, in))

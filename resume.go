@@ -70,7 +70,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 		if err == nil {
 			asked, err = Signals(ctx, c.Journal, id)
 		}
-		next = Record{Type: RecordRetry, Asked: len(asked)}
+		next = Record{Type: RecordRetry, OldRequests: len(asked)}
 		records = append(records, next)
 	}
 	if err != nil {
@@ -79,7 +79,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	d.resumed = true
 	d.replayRecords(records)
 	if err := d.appendRecord(ctx, next); err != nil {
-		return errors.Join(&Error{Op: op, Host: was.Target, Kind: KindOf(err), Err: &StateError{id, Open, err}}, d.releaseLease(ctx))
+		return errors.Join(&Error{Op: op, Host: was.Target, Kind: KindOf(err), Err: &StateError{id, StateOpen, err}}, d.releaseLease(ctx))
 	}
 	return d.drivePlan(ctx, op)
 }
@@ -112,7 +112,7 @@ func checkCanContinue(records []Record, again bool) error {
 	switch {
 	case ended && !again:
 		return Errorf(Precondition, "", "", "run %s has ended %s: make a new plan", last.Run, last.State)
-	case ended && last.State == Done:
+	case ended && last.State == StateDone:
 		return Errorf(Precondition, "", "", "run %s is done: there is nothing to retry", last.Run)
 	case !ended && again:
 		return Errorf(Precondition, "", "", "run %s has not ended: resume it", last.Run)
@@ -139,7 +139,7 @@ func (d *driver) replayRecords(records []Record) {
 				delete(d.results, s.ID)
 			}
 			d.resetTemporarySteps()
-			d.endingCause, d.oldRequests = nil, r.Asked
+			d.endingCause, d.oldRequests = nil, r.OldRequests
 		case RecordEnding:
 			d.endingCause = &Error{Kind: r.Kind, Err: errors.New(r.Message)}
 		}

@@ -25,13 +25,13 @@ type StateError struct {
 // Error describes the state, its consequence for the caller, and the cause.
 func (e *StateError) Error() string {
 	switch e.State {
-	case Refused:
+	case StateRefused:
 		return fmt.Sprintf("refused, nothing was changed: %v", e.Err)
-	case Open:
+	case StateOpen:
 		return fmt.Sprintf("run %s stopped and can be resumed: %v", e.Run, e.Err)
-	case NeedsHuman:
+	case StateNeedsHuman:
 		return fmt.Sprintf("run %s needs a person: %v", e.Run, e.Err)
-	case Undecided:
+	case StateUnknown:
 		return fmt.Sprintf("run %s: the outcome is unknown, look at the target: %v", e.Run, e.Err)
 	default:
 		return fmt.Sprintf("run %s %s: %v", e.Run, e.State, e.Err)
@@ -42,7 +42,7 @@ func (e *StateError) Error() string {
 func (e *StateError) Unwrap() error { return e.Err }
 
 // CauseText returns the text of err without the run's ID and state, which [StateError] adds.
-func Cause(err error) string {
+func CauseText(err error) string {
 	for e := err; ; {
 		switch outer := e.(type) { //nolint:errorlint // only the outer layers are taken off
 		case *Error:
@@ -50,7 +50,7 @@ func Cause(err error) string {
 				return outer.Error()
 			}
 		case *StateError:
-			return Cause(outer.Err)
+			return CauseText(outer.Err)
 		default:
 			return e.Error()
 		}
@@ -60,7 +60,7 @@ func Cause(err error) string {
 // StateOf returns the state in err's [StateError]. StateOf returns [StateDone] for nil, and "" for an error without a StateError.
 func StateOf(err error) State {
 	if err == nil {
-		return Done
+		return StateDone
 	}
 	var s *StateError
 	if errors.As(err, &s) {
@@ -94,9 +94,9 @@ func Run(ctx context.Context, p *Plan, opts ...Option) error {
 		return errors.Join(Wrap(err, op, p.Target), d.releaseLease(ctx))
 	}
 	if err := d.appendRecord(ctx, Record{Type: RecordPlan, Plan: record}); err != nil {
-		state := Refused
+		state := StateRefused
 		if KindOf(err) == Unknown { // the plan may have been written: the run is then open
-			state = Open
+			state = StateOpen
 		}
 		return errors.Join(&Error{Op: op, Host: p.Target, Kind: KindOf(err), Err: &StateError{p.ID, state, err}}, d.releaseLease(ctx))
 	}
@@ -133,7 +133,7 @@ func (s stopError) Unwrap() error { return s.error }
 func (d *driver) drivePlan(ctx context.Context, op string) error {
 	d.emitEvent(Event{Type: EventPlan, Summary: d.plan.Kind})
 	cause := d.runSteps(ctx)
-	state, err := Open, cause
+	state, err := StateOpen, cause
 	var stop stopError
 	if !errors.As(cause, &stop) {
 		state, err = d.finishRun(ctx, cause)
@@ -203,7 +203,7 @@ func (d *driver) checkSafePoint(ctx context.Context) error {
 	}
 	for _, r := range asked[min(d.oldRequests, len(asked)):] {
 		if r.Action == ActionCancel {
-			return Errorf(Canceled, "lifecycle.Run", "", "canceled by %s: %s", r.Actor, r.Because)
+			return Errorf(Canceled, "lifecycle.Run", "", "canceled by %s: %s", r.Actor, r.Reason)
 		}
 	}
 	return nil
@@ -335,8 +335,8 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 	case begun && s.Effect == OneShot:
 		return "", Errorf(Unknown, "lifecycle.Step", "", "step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
 	}
-	if s.Before != nil {
-		if _, err := d.retryCheck(ctx, s, func(ctx context.Context) (bool, error) { return true, s.Before(ctx) }); err != nil {
+	if s.Precondition != nil {
+		if _, err := d.retryCheck(ctx, s, func(ctx context.Context) (bool, error) { return true, s.Precondition(ctx) }); err != nil {
 			return "", err
 		}
 	}
@@ -417,13 +417,13 @@ func (d *driver) stepContext(parent context.Context, s Step) context.Context {
 func (d *driver) finishRun(ctx context.Context, cause error) (State, error) {
 	all, state := cause, d.finalState(cause)
 	if err := d.recordEnding(ctx, cause); err != nil {
-		return Open, chainErrors(all, err)
+		return StateOpen, chainErrors(all, err)
 	}
 	if d.changed {
 		if cause != nil && len(d.plan.Finally) > 0 { // only a further request ends the waits of Finally steps
 			asked, err := Signals(ctx, d.Journal, d.plan.ID)
 			if err != nil {
-				return Open, chainErrors(all, err)
+				return StateOpen, chainErrors(all, err)
 			}
 			d.oldRequests = len(asked)
 		}
@@ -435,10 +435,10 @@ func (d *driver) finishRun(ctx context.Context, cause error) (State, error) {
 			err := d.runStep(ctx, s)
 			var stop stopError
 			if errors.As(err, &stop) {
-				return Open, chainErrors(all, err)
+				return StateOpen, chainErrors(all, err)
 			}
 			if err != nil {
-				all, state = chainErrors(all, err), NeedsHuman
+				all, state = chainErrors(all, err), StateNeedsHuman
 			}
 		}
 	}
@@ -447,7 +447,7 @@ func (d *driver) finishRun(ctx context.Context, cause error) (State, error) {
 		rec.Kind, rec.Message = KindOf(all), all.Error()
 	}
 	if err := d.appendRecord(ctx, rec); err != nil {
-		return Open, chainErrors(all, err)
+		return StateOpen, chainErrors(all, err)
 	}
 	return state, all
 }
@@ -463,18 +463,18 @@ func (d *driver) recordEnding(ctx context.Context, cause error) error {
 func (d *driver) finalState(cause error) State {
 	switch {
 	case cause == nil:
-		return Done
+		return StateDone
 	case KindOf(cause) == Unknown:
-		return Undecided
+		return StateUnknown
 	case !d.changed:
 		if KindOf(cause) == Canceled {
-			return CanceledBy
+			return StateCanceled
 		}
-		return Refused
+		return StateRefused
 	case KindOf(cause) == Canceled && d.firstFailedStep() == "":
-		return CanceledBy
+		return StateCanceled
 	}
-	return Failed
+	return StateFailed
 }
 
 func (d *driver) firstFailedStep() string {
@@ -508,7 +508,7 @@ func (d *driver) releaseLease(ctx context.Context) error {
 }
 
 func (d *driver) checkLease(ctx context.Context) error {
-	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.Holds(ctx, d.lease) })
+	err := readJournalWithRetry(ctx, func(ctx context.Context) error { return d.Journal.CheckLease(ctx, d.lease) })
 	// If ctx has ended, the journal is not at fault: the step failed otherwise, or timed out.
 	if err != nil && KindOf(err) != Conflict && ctx.Err() == nil {
 		d.journalUnreachable.Store(true)
@@ -523,7 +523,7 @@ func (d *driver) emitEvent(e Event) {
 	if e.Step != "" {
 		e.Index = d.currentStep
 	}
-	d.observers.Tell(e)
+	d.observers.Notify(e)
 }
 
 // validate returns an error for a plan that cannot be run.

@@ -43,18 +43,18 @@ func (j *faultyJournal) Records(ctx context.Context, run string) ([]lifecycle.Re
 	return j.Journal.Records(ctx, run)
 }
 
-func (j *faultyJournal) Holds(ctx context.Context, lease lifecycle.Lease) error {
+func (j *faultyJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	if j.records != nil {
 		if err := j.records(lease.Run); err != nil {
 			return err
 		}
 	}
-	return j.Journal.Holds(ctx, lease)
+	return j.Journal.CheckLease(ctx, lease)
 }
 
 func (j *faultyJournal) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	if j.canceled {
-		return []lifecycle.Request{{Action: lifecycle.ActionCancel, Actor: "rollout", Because: "too late"}}, nil
+		return []lifecycle.Request{{Action: lifecycle.ActionCancel, Actor: "rollout", Reason: "too late"}}, nil
 	}
 	if j.records != nil {
 		if err := j.records(run); err != nil {
@@ -152,7 +152,7 @@ func TestResumeDoesNotRepeatFinally(t *testing.T) {
 	err := lifecycle.Resume(t.Context(), "run-1", func(context.Context, string, json.RawMessage, json.RawMessage) (*lifecycle.Plan, error) {
 		return plan(), nil
 	}, lifecycle.WithJournal(j))
-	require.Equal(t, lifecycle.NeedsHuman, lifecycle.StateOf(err), "%v", err)
+	require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err), "%v", err)
 	require.Equal(t, 1, did)
 	require.True(t, s.done["z"])
 }
@@ -163,8 +163,8 @@ func TestCheckLeaseRetries(t *testing.T) {
 		away  time.Duration
 		state lifecycle.State
 	}{
-		"a moment": {time.Millisecond, lifecycle.Done},
-		"an hour":  {time.Hour, lifecycle.Open},
+		"a moment": {time.Millisecond, lifecycle.StateDone},
+		"an hour":  {time.Hour, lifecycle.StateOpen},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -184,7 +184,7 @@ func TestCheckLeaseRetries(t *testing.T) {
 				}
 				err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
-				if c.state == lifecycle.Open {
+				if c.state == lifecycle.StateOpen {
 					require.NotContains(t, s.calls, "do z")
 					time.Sleep(time.Hour)
 					s.on, s.fail = nil, nil
@@ -206,7 +206,7 @@ func TestTimeoutDuringCheckLease(t *testing.T) {
 			return err
 		}}
 		p := &lifecycle.Plan{ID: "r", Kind: "test", Target: "ncn-w001", Steps: []lifecycle.Step{step}}
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j))))
 	})
 }
 
@@ -218,25 +218,25 @@ func TestPanicFailsTheRun(t *testing.T) {
 		state lifecycle.State
 		tidy  bool
 	}{
-		"Do":           {func(s *scriptedPlan) lifecycle.Observer { s.on["do c"] = boom; return nil }, lifecycle.Failed, true},
-		"Done":         {func(s *scriptedPlan) lifecycle.Observer { s.on["done c"] = boom; return nil }, lifecycle.Failed, true},
-		"Before":       {func(s *scriptedPlan) lifecycle.Observer { s.on["before b"] = boom; return nil }, lifecycle.Refused, false},
-		"Finally":      {func(s *scriptedPlan) lifecycle.Observer { s.on["do z"] = boom; return nil }, lifecycle.NeedsHuman, true},
-		"the observer": {func(*scriptedPlan) lifecycle.Observer { return func(lifecycle.Event) { panic("a bug") } }, lifecycle.Refused, false},
+		"Do":           {func(s *scriptedPlan) lifecycle.Observer { s.on["do c"] = boom; return nil }, lifecycle.StateFailed, true},
+		"Done":         {func(s *scriptedPlan) lifecycle.Observer { s.on["done c"] = boom; return nil }, lifecycle.StateFailed, true},
+		"Before":       {func(s *scriptedPlan) lifecycle.Observer { s.on["before b"] = boom; return nil }, lifecycle.StateRefused, false},
+		"Finally":      {func(s *scriptedPlan) lifecycle.Observer { s.on["do z"] = boom; return nil }, lifecycle.StateNeedsHuman, true},
+		"the observer": {func(*scriptedPlan) lifecycle.Observer { return func(lifecycle.Event) { panic("a bug") } }, lifecycle.StateRefused, false},
 		"the observer, half-way": {func(*scriptedPlan) lifecycle.Observer {
 			return func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventResult && e.Step == "b" {
 					panic("a bug")
 				}
 			}
-		}, lifecycle.Failed, true},
+		}, lifecycle.StateFailed, true},
 		"the observer, at the end": {func(*scriptedPlan) lifecycle.Observer {
 			return func(e lifecycle.Event) {
 				if e.Type == lifecycle.EventEnd {
 					panic("a bug")
 				}
 			}
-		}, lifecycle.Done, true},
+		}, lifecycle.StateDone, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, j := newScriptedPlan(), journal.NewMemory()
@@ -248,7 +248,7 @@ func TestPanicFailsTheRun(t *testing.T) {
 			require.Equal(t, c.tidy, slices.Contains(s.calls, "do z"))
 			end := lastRecord(t, j, "run-1")
 			require.Equal(t, c.state, end.State)
-			if c.state != lifecycle.Done {
+			if c.state != lifecycle.StateDone {
 				require.Contains(t, end.Message, "run_end_test.go:")
 			}
 			_, err = j.Controller("other").Acquire(t.Context(), "node", "run-2", "other")
@@ -315,10 +315,10 @@ func TestCancelWithoutTheSteps(t *testing.T) {
 	}
 	err := lifecycle.Cancel(t.Context(), "run-1", lacking, "no more", lifecycle.WithJournal(j))
 	require.ErrorIs(t, err, lifecycle.Conflict)
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.ErrorContains(t, err, "the cancellation is recorded")
 	err = lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
-	require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err))
+	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 }
 
 // A run stops before its next effect when its journal was removed or replaced.
@@ -327,7 +327,7 @@ func TestRunStopsWhenJournalReplaced(t *testing.T) {
 	s := newScriptedPlan()
 	s.on["do b"] = func(context.Context) { require.NoError(t, os.Rename(dir, dir+".old")) }
 	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(journal.NewDir(dir)))
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.ErrorContains(t, err, "removed or replaced")
 	require.NotContains(t, s.calls, "do c")
 	require.NoDirExists(t, dir)
@@ -353,7 +353,7 @@ func TestRetry(t *testing.T) {
 			require.Equal(t, slices.Concat([]string{planned}, expectedCalls("c", "z")), s.calls)
 			status, err := lifecycle.StatusOf(t.Context(), j, "run-1")
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.Done, status.State)
+			require.Equal(t, lifecycle.StateDone, status.State)
 			require.ErrorIs(t, lifecycle.Retry(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)), lifecycle.Precondition)
 		})
 	}
@@ -370,7 +370,7 @@ func TestResumeComparesArguments(t *testing.T) {
 	stop := make(chan struct{})
 	close(stop)
 	p, _ := plan(t.Context(), "", nil, nil)
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(t.Context(), p, lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
 	version = `{"version": "9.9"}`
 	err := lifecycle.Resume(t.Context(), "run-1", plan, lifecycle.WithJournal(j))
 	require.ErrorIs(t, err, lifecycle.Conflict)
@@ -395,7 +395,7 @@ func TestRetryOfASupersededRun(t *testing.T) {
 }
 
 func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
-	for canceledIn, want := range map[string]lifecycle.State{"drain": lifecycle.CanceledBy, "reboot": lifecycle.Done} {
+	for canceledIn, want := range map[string]lifecycle.State{"drain": lifecycle.StateCanceled, "reboot": lifecycle.StateDone} {
 		j := journal.NewMemory()
 		p := &lifecycle.Plan{ID: "run", Kind: "toy", Target: "n1"}
 		for _, id := range []string{"drain", "reboot", "resume"} {
@@ -415,7 +415,7 @@ func TestCancelEndsARunOnlyBeforeItCommits(t *testing.T) {
 func TestJournalOutageInAStepLeavesTheRunOpen(t *testing.T) {
 	s, j := newScriptedPlan(), journal.NewMemory()
 	s.fail["before c"] = lifecycle.Internal.Errorf("%w", &lifecycle.JournalOutageError{Err: errors.New("no quorum")})
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j))))
 	clear(s.fail)
 	require.NoError(t, lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j)))
 }

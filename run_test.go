@@ -36,8 +36,8 @@ func (s *scriptedPlan) recordCall(ctx context.Context, what, id string) error {
 func (s *scriptedPlan) newStep(id string, effect lifecycle.Effect) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Summary: "do " + id, Effect: effect,
-		Done:   func(ctx context.Context) (bool, error) { err := s.recordCall(ctx, "done", id); return s.done[id], err },
-		Before: func(ctx context.Context) error { return s.recordCall(ctx, "before", id) },
+		Done:         func(ctx context.Context) (bool, error) { err := s.recordCall(ctx, "done", id); return s.done[id], err },
+		Precondition: func(ctx context.Context) error { return s.recordCall(ctx, "before", id) },
 		Do: func(ctx context.Context) error {
 			err := s.recordCall(ctx, "do", id)
 			if err == nil {
@@ -80,22 +80,22 @@ func TestRunStates(t *testing.T) {
 		calls []string
 	}{
 		"all done": {
-			set: func(*scriptedPlan) {}, state: lifecycle.Done, calls: expectedCalls("a", "b", "c", "z"),
+			set: func(*scriptedPlan) {}, state: lifecycle.StateDone, calls: expectedCalls("a", "b", "c", "z"),
 		},
 		"what is in place is skipped": {
-			set: func(s *scriptedPlan) { s.done["b"] = true }, state: lifecycle.Done,
+			set: func(s *scriptedPlan) { s.done["b"] = true }, state: lifecycle.StateDone,
 			calls: slices.Concat(expectedCalls("a"), []string{"done b"}, expectedCalls("c", "z")),
 		},
 		"a precondition at first: refused, and no Finally": {
-			set: func(s *scriptedPlan) { s.fail["before b"] = newTestError(lifecycle.Precondition) }, state: lifecycle.Refused, kind: lifecycle.Precondition,
+			set: func(s *scriptedPlan) { s.fail["before b"] = newTestError(lifecycle.Precondition) }, state: lifecycle.StateRefused, kind: lifecycle.Precondition,
 			calls: slices.Concat(expectedCalls("a"), []string{"done b", "before b"}),
 		},
 		"a precondition later: failed, and Finally runs": {
-			set: func(s *scriptedPlan) { s.fail["before c"] = newTestError(lifecycle.Precondition) }, state: lifecycle.Failed, kind: lifecycle.Precondition,
+			set: func(s *scriptedPlan) { s.fail["before c"] = newTestError(lifecycle.Precondition) }, state: lifecycle.StateFailed, kind: lifecycle.Precondition,
 			calls: slices.Concat(expectedCalls("a", "b"), []string{"done c", "before c"}, expectedCalls("z")),
 		},
 		"a step fails": {
-			set: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Denied) }, state: lifecycle.Failed, kind: lifecycle.Denied,
+			set: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Denied) }, state: lifecycle.StateFailed, kind: lifecycle.Denied,
 			calls: slices.Concat(expectedCalls("a", "b"), expectedCalls("z")),
 		},
 		"a lost answer is looked for, and found": {
@@ -103,14 +103,14 @@ func TestRunStates(t *testing.T) {
 				s.fail["do c"] = newTestError(lifecycle.Unknown)
 				s.on["do c"] = func(context.Context) { s.done["c"] = true }
 			},
-			state: lifecycle.Done, calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
+			state: lifecycle.StateDone, calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"a lost answer is looked for, and it did not happen": {
-			set: func(s *scriptedPlan) { s.fail["do c"] = newTestError(lifecycle.Timeout) }, state: lifecycle.Failed, kind: lifecycle.Timeout,
+			set: func(s *scriptedPlan) { s.fail["do c"] = newTestError(lifecycle.Timeout) }, state: lifecycle.StateFailed, kind: lifecycle.Timeout,
 			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"an unknown outcome is known when it was looked at": {
-			set: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Unknown) }, state: lifecycle.Failed, kind: lifecycle.Unavailable,
+			set: func(s *scriptedPlan) { s.fail["do b"] = newTestError(lifecycle.Unknown) }, state: lifecycle.StateFailed, kind: lifecycle.Unavailable,
 			calls: slices.Concat(expectedCalls("a", "b"), []string{"done b"}, expectedCalls("z")),
 		},
 		"a lost answer, and looking fails": {
@@ -118,7 +118,7 @@ func TestRunStates(t *testing.T) {
 				s.fail["do c"] = newTestError(lifecycle.Unavailable)
 				s.on["do c"] = func(context.Context) { s.fail["done c"] = newTestError(lifecycle.Denied) }
 			},
-			state: lifecycle.Undecided, kind: lifecycle.Unknown,
+			state: lifecycle.StateUnknown, kind: lifecycle.Unknown,
 			calls: slices.Concat(expectedCalls("a", "b", "c"), []string{"done c"}, expectedCalls("z")),
 		},
 		"Finally fails": {
@@ -126,7 +126,7 @@ func TestRunStates(t *testing.T) {
 				s.fail["do c"] = newTestError(lifecycle.Denied)
 				s.fail["do z"] = newTestError(lifecycle.Unavailable)
 			},
-			state: lifecycle.NeedsHuman, kind: lifecycle.Denied,
+			state: lifecycle.StateNeedsHuman, kind: lifecycle.Denied,
 			calls: slices.Concat(expectedCalls("a", "b", "c", "z"), []string{"done z"}),
 		},
 	} {
@@ -236,21 +236,21 @@ func TestResume(t *testing.T) {
 		calls []string
 	}{
 		"a result is neither run nor looked at again": {
-			at: result("b"), state: lifecycle.Done, calls: expectedCalls("c", "z"),
+			at: result("b"), state: lifecycle.StateDone, calls: expectedCalls("c", "z"),
 		},
 		"an intent is looked at, and it had happened": {
-			at: intent("c"), set: func(s *scriptedPlan) { s.done["c"] = true }, state: lifecycle.Done,
+			at: intent("c"), set: func(s *scriptedPlan) { s.done["c"] = true }, state: lifecycle.StateDone,
 			calls: slices.Concat([]string{"done c"}, expectedCalls("z")),
 		},
 		"an intent is looked at, and it had not happened": {
-			at: intent("c"), state: lifecycle.Done, calls: expectedCalls("c", "z"),
+			at: intent("c"), state: lifecycle.StateDone, calls: expectedCalls("c", "z"),
 		},
 		"an intent that cannot be looked at": {
-			at: intent("c"), set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, state: lifecycle.Undecided,
+			at: intent("c"), set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, state: lifecycle.StateUnknown,
 			calls: slices.Concat([]string{"done c"}, expectedCalls("z")),
 		},
 		"in Finally": {
-			at: intent("z"), state: lifecycle.Done, calls: expectedCalls("z"),
+			at: intent("z"), state: lifecycle.StateDone, calls: expectedCalls("z"),
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -275,7 +275,7 @@ func TestResumeAfterFailure(t *testing.T) {
 	runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Step == "z" })
 	delete(s.fail, "do c")
 	err := lifecycle.Resume(t.Context(), "run-1", newTestPlanner(s), lifecycle.WithJournal(j))
-	require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.Equal(t, slices.Concat([]string{planned}, expectedCalls("z")), s.calls)
 }
@@ -331,7 +331,7 @@ func TestInterrupted(t *testing.T) {
 	s.on["do c"] = func(context.Context) { cancel() }
 	s.fail["do c"] = context.Canceled
 	err := lifecycle.Run(ctx, s.newPlan(), lifecycle.WithJournal(j))
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.ErrorIs(t, err, lifecycle.Canceled)
 	delete(s.fail, "do c")
 	delete(s.on, "do c")
@@ -348,7 +348,7 @@ func TestCancelWhileDriven(t *testing.T) {
 		require.NoError(t, lifecycle.Cancel(ctx, "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(other), lifecycle.WithActor("ops")))
 	}
 	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(j.Controller("driver")))
-	require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
+	require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 	require.ErrorContains(t, err, "ops: no more")
 	require.NotContains(t, s.calls, "do c")
 	require.Contains(t, s.calls, "do z")
@@ -363,14 +363,14 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 		state lifecycle.State
 		want  lifecycle.Outcome
 	}{
-		"it had happened": {set: func(s *scriptedPlan) { s.done["c"] = true }, step: "c", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFound},
+		"it had happened": {set: func(s *scriptedPlan) { s.done["c"] = true }, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFound},
 		"it happens a moment later": {set: func(s *scriptedPlan) {
 			looks := 0
 			s.on["done c"] = func(context.Context) { looks++; s.done["c"] = looks > 3 }
-		}, step: "c", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFound},
-		"it had not happened":    {set: func(*scriptedPlan) {}, step: "c", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFailed},
-		"an idempotent step":     {set: func(*scriptedPlan) {}, step: "b", state: lifecycle.CanceledBy, want: lifecycle.OutcomeFailed},
-		"it cannot be looked at": {set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, step: "c", state: lifecycle.Undecided, want: lifecycle.OutcomeFailed},
+		}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFound},
+		"it had not happened":    {set: func(*scriptedPlan) {}, step: "c", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed},
+		"an idempotent step":     {set: func(*scriptedPlan) {}, step: "b", state: lifecycle.StateCanceled, want: lifecycle.OutcomeFailed},
+		"it cannot be looked at": {set: func(s *scriptedPlan) { s.fail["done c"] = newTestError(lifecycle.Denied) }, step: "c", state: lifecycle.StateUnknown, want: lifecycle.OutcomeFailed},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			t.Log(name)
@@ -378,7 +378,7 @@ func TestCancelAfterCrashInAStep(t *testing.T) {
 			runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent && r.Step == c.step })
 			c.set(s)
 			err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(j))
-			if c.state == lifecycle.CanceledBy {
+			if c.state == lifecycle.StateCanceled {
 				require.NoError(t, err)
 			} else {
 				require.Equal(t, c.state, lifecycle.StateOf(err))
@@ -410,7 +410,7 @@ func TestDryRun(t *testing.T) {
 	for _, f := range forecast {
 		got = append(got, f.Verdict)
 	}
-	require.Equal(t, []lifecycle.Verdict{lifecycle.AtItsTurn, lifecycle.InPlace, lifecycle.AtItsTurn, lifecycle.WouldFail}, got)
+	require.Equal(t, []lifecycle.Verdict{lifecycle.VerdictDeferred, lifecycle.VerdictAlreadyDone, lifecycle.VerdictDeferred, lifecycle.VerdictRefused}, got)
 	for _, call := range s.calls {
 		require.NotContains(t, call, "do ")
 	}
@@ -471,7 +471,7 @@ func TestCheckLease(t *testing.T) {
 	}
 	err := lifecycle.Run(t.Context(), s.newPlan(), lifecycle.WithJournal(first))
 	require.ErrorIs(t, err, lifecycle.Conflict)
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "the run is the other driver's")
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "the run is the other driver's")
 	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
 }
 
@@ -515,7 +515,7 @@ func TestChecksAreRetriedAfterAChange(t *testing.T) {
 					return
 				}
 				require.ErrorIs(t, err, lifecycle.Unavailable)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.Equal(t, 1, looks)
 			})
 		})
@@ -527,7 +527,7 @@ func TestEventString(t *testing.T) {
 		"n1: run r1 begins: ncn.reboot":        {Type: lifecycle.EventPlan, Run: "r1", Target: "n1", Summary: "ncn.reboot"},
 		"n1 2/9 drain: evict its pods":         {Type: lifecycle.EventStep, Target: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods"},
 		"n1 2/9 drain: waits: 3 pods are left": {Type: lifecycle.EventWait, Target: "n1", Step: "drain", Index: 2, Total: 9, Detail: "3 pods are left"},
-		"n1: run r1 ended: failed: no DHCP":    {Type: lifecycle.EventEnd, Run: "r1", Target: "n1", State: lifecycle.Failed, Detail: "no DHCP"},
+		"n1: run r1 ended: failed: no DHCP":    {Type: lifecycle.EventEnd, Run: "r1", Target: "n1", State: lifecycle.StateFailed, Detail: "no DHCP"},
 		"n1 2/9 drain: evict its pods: done":   {Type: lifecycle.EventResult, Target: "n1", Step: "drain", Index: 2, Total: 9, Summary: "evict its pods", Outcome: lifecycle.OutcomeDone},
 	} {
 		require.Equal(t, want, e.String())

@@ -14,7 +14,7 @@ type Status struct {
 	State   State        `json:"state"`
 	Actor   string       `json:"actor,omitempty"`
 	Began   time.Time    `json:"began"`
-	Last    time.Time    `json:"last"` // time of the last record
+	Updated time.Time    `json:"last"` // time of the last record
 	Epoch   int64        `json:"epoch"`
 	Message string       `json:"message,omitempty"` // why the run ended
 	Steps   []StepStatus `json:"steps"`
@@ -42,10 +42,10 @@ func StatusOf(ctx context.Context, j Journal, id string) (Status, error) {
 
 // Summarize returns the state of a run, computed from its records alone.
 func Summarize(records []Record) Status {
-	s := Status{State: Open}
+	s := Status{State: StateOpen}
 	index, steps := map[string]int{}, 0
 	for _, r := range records {
-		s.Last, s.Epoch = r.Time, max(s.Epoch, r.Epoch)
+		s.Updated, s.Epoch = r.Time, max(s.Epoch, r.Epoch)
 		if r.Plan != nil {
 			if s.Run == "" {
 				s.Run, s.Kind, s.Target, s.Actor, s.Began = r.Run, r.Plan.Kind, r.Plan.Target, r.Actor, r.Time
@@ -74,7 +74,7 @@ func Summarize(records []Record) Status {
 		case RecordEnd:
 			s.State, s.Message = r.State, r.Message
 		case RecordRetry:
-			s.State, s.Message = Open, ""
+			s.State, s.Message = StateOpen, ""
 			for i := range s.Steps {
 				if step := &s.Steps[i]; step.Outcome == OutcomeFailed || i >= steps {
 					*step = StepStatus{StepRecord: step.StepRecord}

@@ -42,7 +42,7 @@ func TestKindOf(t *testing.T) {
 // The text names the node once, however many layers name it.
 func TestErrorNamesTheNodeOnce(t *testing.T) {
 	err := lifecycle.Errorf(lifecycle.Timeout, "kube.Drain", "ncn-w001", "one pod is left")
-	err = lifecycle.Wrap(&lifecycle.StateError{Run: "r1", State: lifecycle.Failed, Err: err}, "lifecycle.Run", "ncn-w001")
+	err = lifecycle.Wrap(&lifecycle.StateError{Run: "r1", State: lifecycle.StateFailed, Err: err}, "lifecycle.Run", "ncn-w001")
 	err = lifecycle.Wrap(err, "ncn.Drain", "ncn-w001")
 	require.EqualError(t, err, "ncn-w001: run r1 failed: one pod is left")
 	err = lifecycle.Wrap(lifecycle.Errorf(lifecycle.Timeout, "a", "ncn-w002", "b"), "c", "ncn-w001")

@@ -28,7 +28,7 @@ func Wait(ctx context.Context, what string, every, timeout time.Duration, cond f
 		}
 		if why != "" && why != last {
 			last = why
-			Notify(ctx, what, why)
+			NotifyWaiting(ctx, what, why)
 		}
 		select {
 		case <-ticker.C:

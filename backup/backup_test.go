@@ -176,7 +176,7 @@ func TestCreate(t *testing.T) {
 			{Path: "root/.ssh/authorized_keys", Type: backup.File, Mode: 0o600, Size: 17, SHA256: hexSum([]byte("ssh-ed25519 AAAA\n"))},
 			{Path: "root/.ssh/id_ed25519", Type: backup.File, Mode: 0o600, Size: 700, SHA256: hexSum([]byte(home[2].content))},
 			{Path: "root/.ssh/id", Type: backup.Symlink, Mode: 0o777, Link: "id_ed25519"},
-			{Path: "root/.ssh/backup_keys", Type: backup.Link, Mode: 0o600, Link: "root/.ssh/authorized_keys"},
+			{Path: "root/.ssh/backup_keys", Type: backup.Hardlink, Mode: 0o600, Link: "root/.ssh/authorized_keys"},
 		},
 	}
 	require.Empty(t, cmp.Diff(want, m))

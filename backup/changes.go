@@ -5,10 +5,10 @@ type Effect string
 
 // The effects.
 const (
-	Added    Effect = "added"    // the file did not exist
-	Replaced Effect = "replaced" // the file had other content
-	Same     Effect = "same"     // the file had this content; owner, mode and time were set
-	Laid     Effect = "laid"     // a directory or a link; the previous state is unknown
+	Added     Effect = "added"    // the file did not exist
+	Replaced  Effect = "replaced" // the file had other content
+	Unchanged Effect = "same"     // the file had this content; owner, mode and time were set
+	Applied   Effect = "laid"     // a directory or a link; the previous state is unknown
 )
 
 // Change is the effect of restoring one entry.
@@ -22,7 +22,7 @@ type Change struct {
 func Changes(m Manifest, had map[string]string) []Change {
 	var all []Change
 	for _, e := range m.Entries {
-		c := Change{e, Laid}
+		c := Change{e, Applied}
 		if e.Type == File {
 			was, there := had[e.Path]
 			switch {
@@ -31,7 +31,7 @@ func Changes(m Manifest, had map[string]string) []Change {
 			case was != e.SHA256:
 				c.Effect = Replaced
 			default:
-				c.Effect = Same
+				c.Effect = Unchanged
 			}
 		}
 		all = append(all, c)

@@ -264,7 +264,7 @@ func (j *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
 	case tar.TypeSymlink:
 		e.Type = Symlink
 	case tar.TypeLink:
-		e.Type = Link
+		e.Type = Hardlink
 		if e.Link, err = j.cleanName(h.Linkname); err != nil {
 			return Entry{}, err
 		}
@@ -349,7 +349,7 @@ func (j *tarValidator) addToIndex(e Entry) error {
 	if at, ok := j.index[e.Path]; ok && (at != impliedDir || e.Type != Dir) {
 		return preconditionErrorf("%q is a duplicate, or is also a directory", e.Path)
 	}
-	if e.Type == Link {
+	if e.Type == Hardlink {
 		at, ok := j.index[e.Link]
 		if !ok || at == impliedDir || j.entries[at].Type != File {
 			return preconditionErrorf("%q is a hard link to %.100q, which is not an earlier file in the archive", e.Path, e.Link)
@@ -378,7 +378,7 @@ func (j *tarValidator) addToIndex(e Entry) error {
 // link, both names must be permitted.
 func (j *tarValidator) checkSetID(e Entry) error {
 	mode := e.Mode
-	if e.Type == Link {
+	if e.Type == Hardlink {
 		mode |= j.entries[j.index[e.Link]].Mode
 	}
 	if e.Type == Dir || mode&setIDBits == 0 {

@@ -167,7 +167,7 @@ func TestCheckRefuses(t *testing.T) {
 
 // matchingManifestEntries returns the entries that a manifest for a hostile tar would list, so that comparing alone finds nothing wrong.
 func matchingManifestEntries(data []byte) []backup.Entry {
-	types := map[byte]backup.Type{tar.TypeDir: backup.Dir, tar.TypeSymlink: backup.Symlink, tar.TypeLink: backup.Link}
+	types := map[byte]backup.Type{tar.TypeDir: backup.Dir, tar.TypeSymlink: backup.Symlink, tar.TypeLink: backup.Hardlink}
 	var out []backup.Entry
 	r := tar.NewReader(bytes.NewReader(data))
 	for {

@@ -170,11 +170,11 @@ func ExampleRetain() {
 		}
 	}
 
-	_, err := backup.Retain(ctx, store, "ncn-w001", backup.Keep{})
+	_, err := backup.Retain(ctx, store, "ncn-w001", backup.RetentionPolicy{})
 	fmt.Println(err)
-	all, err := backup.Retain(ctx, store, "ncn-w001", backup.Keep{Last: 2}, backup.DryRun())
+	all, err := backup.Retain(ctx, store, "ncn-w001", backup.RetentionPolicy{Last: 2}, backup.DryRun())
 	for _, b := range all {
-		fmt.Println(b.Time.Format(time.DateOnly), b.Condition, b.Removed, b.Why)
+		fmt.Println(b.Time.Format(time.DateOnly), b.Condition, b.Removed, b.Reason)
 	}
 	fmt.Println(err)
 	// Output:

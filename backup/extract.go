@@ -141,7 +141,7 @@ func (x *extractor) writeEntry(e Entry, content io.Reader) error {
 		return nil
 	case Dir:
 		err = x.makeDirs(e.Path)
-	case Link:
+	case Hardlink:
 		err = x.root.Link(e.Link, e.Path)
 	case File:
 		err = x.writeFile(e, content)

@@ -58,10 +58,10 @@ type Type string
 
 // The entry types. Devices, FIFOs and sparse files are refused.
 const (
-	File    Type = "file"
-	Dir     Type = "dir"
-	Symlink Type = "symlink"
-	Link    Type = "link" // a hard link
+	File     Type = "file"
+	Dir      Type = "dir"
+	Symlink  Type = "symlink"
+	Hardlink Type = "link" // a hard link
 )
 
 // Mode is the permission, set-ID and sticky bits of an entry, as chmod(1) takes them. A Mode is written in octal.

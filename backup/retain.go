@@ -16,7 +16,7 @@ import (
 const unfinishedAge = 24 * time.Hour
 
 // RetentionPolicy selects the backups of a host that [Retain] keeps. A good backup is kept if any of Last, Within and Prefixes selects it. Without Last and Within, all good backups are kept. The zero RetentionPolicy is refused, because it selects nothing.
-type Keep struct {
+type RetentionPolicy struct {
 	Last     int           // number of newest good backups
 	Within   time.Duration // maximum age of good backups, relative to the newest good one
 	Prefixes []string      // always kept, for example because a running plan will restore them
@@ -32,18 +32,18 @@ type Condition string
 const (
 	Good       Condition = "good"       // verified in this call
 	Damaged    Condition = "damaged"    // the archive differs from the manifest, or the manifest is damaged
-	Unread     Condition = "unread"     // may be good: written by a newer version, encrypted for other keys, or refused by the options
+	Unverified Condition = "unread"     // may be good: written by a newer version, encrypted for other keys, or refused by the options
 	Unfinished Condition = "unfinished" // an archive without a manifest
 )
 
 // RetentionResult reports what [Retain] did with one backup.
-type Retained struct {
+type RetentionResult struct {
 	Prefix    string
 	Archive   string    // for an unfinished backup, the archive's name beneath the prefix
 	Time      time.Time // time in the prefix, in UTC
 	Condition Condition
 	Removed   bool   // in a dry run: would be removed
-	Why       string // why the backup was kept or removed, or cannot be used
+	Reason    string // why the backup was kept or removed, or cannot be used
 }
 
 // Retain verifies all backups of host, removes the good ones that keep does not select, and returns a result for each backup, newest first.
@@ -55,12 +55,12 @@ type Retained struct {
 // Like [Remove], Retain removes the manifest before the archive. A crash in between leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished removes it later.
 //
 // Errors: Invalid for bad arguments and for the zero RetentionPolicy; Precondition, together with the results, when no backup is good; and those of the store. After an error during verification, nothing was removed. After an error during removal, Removed tells which backups are gone. Retain can be called again after any error.
-func Retain(ctx context.Context, store Store, host string, keep Keep, opts ...Option) ([]Retained, error) {
+func Retain(ctx context.Context, store Store, host string, keep RetentionPolicy, opts ...Option) ([]RetentionResult, error) {
 	all, err := applyRetention(ctx, store, host, keep, newOptions(opts))
 	return all, lifecycle.Wrap(err, "backup.Retain", host)
 }
 
-func applyRetention(ctx context.Context, store Store, host string, keep Keep, o options) ([]Retained, error) {
+func applyRetention(ctx context.Context, store Store, host string, keep RetentionPolicy, o options) ([]RetentionResult, error) {
 	if err := keep.validate(host); err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func applyRetention(ctx context.Context, store Store, host string, keep Keep, o 
 	}
 	if !slices.ContainsFunc(all, func(f storedBackup) bool { return f.Condition == Good }) {
 		return toRetentionResults(all), preconditionErrorf("no backup of the host is good, so none was removed: make one now; the newest, %s, is %s: %s",
-			all[0].Prefix, all[0].Condition, all[0].Why)
+			all[0].Prefix, all[0].Condition, all[0].Reason)
 	}
 	markForRemoval(all, keep, o.now)
 	if o.dryRun {
@@ -82,7 +82,7 @@ func applyRetention(ctx context.Context, store Store, host string, keep Keep, o 
 	return removeMarked(ctx, store, all)
 }
 
-func (k Keep) validate(host string) error {
+func (k RetentionPolicy) validate(host string) error {
 	if k.Last < 0 || k.Within < 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the retention policy has a negative Last or Within")
 	}
@@ -103,7 +103,7 @@ func (k Keep) validate(host string) error {
 
 // storedBackup is a backup in the store, or the remains of one.
 type storedBackup struct {
-	Retained
+	RetentionResult
 	parsedPrefix
 	hasManifest bool
 	archives    []Object
@@ -138,7 +138,7 @@ func verifyAllBackups(ctx context.Context, store Store, host string, o options) 
 		for _, o := range strays {
 			s := f
 			s.Archive, s.archives = strings.TrimPrefix(o.Key, f.Prefix+"/"), []Object{o}
-			s.Condition, s.Why = Unfinished, "no manifest names it"
+			s.Condition, s.Reason = Unfinished, "no manifest names it"
 			all = append(all, s)
 		}
 	}
@@ -158,7 +158,7 @@ func groupByBackup(objects []Object) []storedBackup {
 		}
 		f := at[prefix]
 		if f == nil {
-			f = &storedBackup{Retained: Retained{Prefix: prefix, Time: where.time}, parsedPrefix: where}
+			f = &storedBackup{RetentionResult: RetentionResult{Prefix: prefix, Time: where.time}, parsedPrefix: where}
 			at[prefix] = f
 		}
 		if isManifest {
@@ -189,9 +189,9 @@ func (f *storedBackup) determineCondition(ctx context.Context, store Store, o op
 	case err == nil:
 		f.Condition = Good
 	case errors.As(err, new(corruptionError)):
-		f.Condition, f.Why = Damaged, err.Error()
+		f.Condition, f.Reason = Damaged, err.Error()
 	case lifecycle.KindOf(err) == lifecycle.Precondition, errors.Is(err, lifecycle.NotFound): // NotFound: the backup was removed in the meantime
-		f.Condition, f.Why = Unread, err.Error()
+		f.Condition, f.Reason = Unverified, err.Error()
 	default:
 		return nil, err
 	}
@@ -199,7 +199,7 @@ func (f *storedBackup) determineCondition(ctx context.Context, store Store, o op
 }
 
 // markForRemoval marks the backups to remove. At least one backup is good.
-func markForRemoval(all []storedBackup, keep Keep, now time.Time) {
+func markForRemoval(all []storedBackup, keep RetentionPolicy, now time.Time) {
 	good, newest := 0, now
 	for i := range all {
 		f := &all[i]
@@ -209,23 +209,23 @@ func markForRemoval(all []storedBackup, keep Keep, now time.Time) {
 			}
 			good++
 		}
-		f.Removed, f.Why = keep.shouldRemove(*f, good, newest.Sub(f.Time), now)
+		f.Removed, f.Reason = keep.shouldRemove(*f, good, newest.Sub(f.Time), now)
 	}
 }
 
 // shouldRemove reports whether to remove a backup, and why. good is its rank among the good backups; the newest is 1. age is relative to the newest good backup, so that a wrong clock does not make backups look old.
-func (k Keep) shouldRemove(f storedBackup, good int, age time.Duration, now time.Time) (removed bool, why string) {
+func (k RetentionPolicy) shouldRemove(f storedBackup, good int, age time.Duration, now time.Time) (removed bool, why string) {
 	switch {
 	case slices.Contains(k.Prefixes, f.Prefix):
-		return false, joinReasons("listed in the retention policy", f.Why)
-	case f.Condition == Unread:
-		return false, f.Why
+		return false, joinReasons("listed in the retention policy", f.Reason)
+	case f.Condition == Unverified:
+		return false, f.Reason
 	case f.Condition == Damaged:
-		return k.DropDamaged, f.Why
+		return k.DropDamaged, f.Reason
 	case f.Condition == Unfinished && now.Sub(f.lastModified()) <= unfinishedAge:
-		return false, joinReasons(f.Why, "the backup may still be in progress")
+		return false, joinReasons(f.Reason, "the backup may still be in progress")
 	case f.Condition == Unfinished:
-		return k.DropUnfinished, f.Why
+		return k.DropUnfinished, f.Reason
 	case f.Time.After(now):
 		return false, "the time is in the future, because a clock is or was wrong: remove the backup by hand"
 	case good == 1:
@@ -265,7 +265,7 @@ func checkKeptBackupsExist(ctx context.Context, store Store, host string, all []
 }
 
 // removeMarked removes the marked backups, oldest first.
-func removeMarked(ctx context.Context, store Store, all []storedBackup) ([]Retained, error) {
+func removeMarked(ctx context.Context, store Store, all []storedBackup) ([]RetentionResult, error) {
 	for i := len(all) - 1; i >= 0; i-- {
 		if !all[i].Removed {
 			continue
@@ -273,7 +273,7 @@ func removeMarked(ctx context.Context, store Store, all []storedBackup) ([]Retai
 		again, err := isInProgress(ctx, store, all[i])
 		switch {
 		case err == nil && again:
-			all[i].Removed, all[i].Why = false, "the backup is in progress"
+			all[i].Removed, all[i].Reason = false, "the backup is in progress"
 		case err == nil:
 			if all[i].Condition != Unfinished {
 				err = store.Delete(ctx, all[i].Prefix+manifestName)
@@ -309,19 +309,19 @@ func isInProgress(ctx context.Context, store Store, f storedBackup) (bool, error
 }
 
 // markNotRemoved corrects the results of backups whose removal failed or was not attempted.
-func markNotRemoved(some, all []storedBackup) []Retained {
+func markNotRemoved(some, all []storedBackup) []RetentionResult {
 	for i := range some {
 		if some[i].Removed {
-			some[i].Removed, some[i].Why = false, joinReasons(some[i].Why, "the removal failed: the backup or a part of it still exists")
+			some[i].Removed, some[i].Reason = false, joinReasons(some[i].Reason, "the removal failed: the backup or a part of it still exists")
 		}
 	}
 	return toRetentionResults(all)
 }
 
-func toRetentionResults(all []storedBackup) []Retained {
-	var out []Retained
+func toRetentionResults(all []storedBackup) []RetentionResult {
+	var out []RetentionResult
 	for _, f := range all {
-		out = append(out, f.Retained)
+		out = append(out, f.RetentionResult)
 	}
 	return out
 }

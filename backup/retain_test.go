@@ -79,11 +79,11 @@ func (s *retentionFixture) describeRemaining() string {
 }
 
 // formatRetentionResults returns the results in the letters of newRetentionFixture. A capital letter means removed.
-func formatRetentionResults(all []backup.Retained) string {
+func formatRetentionResults(all []backup.RetentionResult) string {
 	var b strings.Builder
 	for _, r := range all {
 		letter := map[backup.Condition]string{
-			backup.Good: "g", backup.Damaged: "d", backup.Unread: "n", backup.Unfinished: "u",
+			backup.Good: "g", backup.Damaged: "d", backup.Unverified: "n", backup.Unfinished: "u",
 		}[r.Condition]
 		if r.Removed {
 			letter = strings.ToUpper(letter)
@@ -96,26 +96,26 @@ func formatRetentionResults(all []backup.Retained) string {
 func TestRetain(t *testing.T) {
 	tests := map[string]struct {
 		stock string
-		keep  backup.Keep
+		keep  backup.RetentionPolicy
 		want  string
 	}{
-		"the last":                          {"ggggg", backup.Keep{Last: 2}, "ggGGG"},
-		"more than there are":               {"gg", backup.Keep{Last: 9}, "gg"},
-		"within":                            {"ggggg", backup.Keep{Within: 2 * day}, "gggGG"},
-		"within or the last":                {"ggggg", backup.Keep{Within: day, Last: 3}, "gggGG"},
-		"the newest good one always stays":  {"ddgg", backup.Keep{Within: time.Hour}, "ddgG"},
-		"also when it is the only one":      {"g", backup.Keep{Within: time.Nanosecond}, "g"},
-		"damaged ones do not count":         {"dgdgg", backup.Keep{Last: 2}, "dgdgG"},
-		"damaged ones on request":           {"dgdgl", backup.Keep{Last: 2, DropDamaged: true}, "DgDgD"},
-		"damaged ones only":                 {"dggg", backup.Keep{DropDamaged: true}, "Dggg"},
-		"a manifest that is not whole":      {"mg", backup.Keep{Last: 1, DropDamaged: true}, "Dg"},
-		"a newer version may be good":       {"vgvg", backup.Keep{Last: 1, DropDamaged: true}, "ngnG"},
-		"what the options refuse may be":    {"xgxg", backup.Keep{Last: 1, DropDamaged: true}, "ngnG"},
-		"unfinished ones stay":              {"uguu", backup.Keep{Last: 1}, "uguu"},
-		"old unfinished ones on request":    {"uuguu", backup.Keep{Last: 1, DropUnfinished: true}, "uugUU"},
-		"everything that is no good":        {"dugldu", backup.Keep{DropDamaged: true, DropUnfinished: true}, "DugDDU"},
-		"what is not good is not the last":  {"duvxg", backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}, "Dunng"},
-		"the newest good one is an old one": {"ddddg", backup.Keep{Within: day, DropDamaged: true}, "DDDDg"},
+		"the last":                          {"ggggg", backup.RetentionPolicy{Last: 2}, "ggGGG"},
+		"more than there are":               {"gg", backup.RetentionPolicy{Last: 9}, "gg"},
+		"within":                            {"ggggg", backup.RetentionPolicy{Within: 2 * day}, "gggGG"},
+		"within or the last":                {"ggggg", backup.RetentionPolicy{Within: day, Last: 3}, "gggGG"},
+		"the newest good one always stays":  {"ddgg", backup.RetentionPolicy{Within: time.Hour}, "ddgG"},
+		"also when it is the only one":      {"g", backup.RetentionPolicy{Within: time.Nanosecond}, "g"},
+		"damaged ones do not count":         {"dgdgg", backup.RetentionPolicy{Last: 2}, "dgdgG"},
+		"damaged ones on request":           {"dgdgl", backup.RetentionPolicy{Last: 2, DropDamaged: true}, "DgDgD"},
+		"damaged ones only":                 {"dggg", backup.RetentionPolicy{DropDamaged: true}, "Dggg"},
+		"a manifest that is not whole":      {"mg", backup.RetentionPolicy{Last: 1, DropDamaged: true}, "Dg"},
+		"a newer version may be good":       {"vgvg", backup.RetentionPolicy{Last: 1, DropDamaged: true}, "ngnG"},
+		"what the options refuse may be":    {"xgxg", backup.RetentionPolicy{Last: 1, DropDamaged: true}, "ngnG"},
+		"unfinished ones stay":              {"uguu", backup.RetentionPolicy{Last: 1}, "uguu"},
+		"old unfinished ones on request":    {"uuguu", backup.RetentionPolicy{Last: 1, DropUnfinished: true}, "uugUU"},
+		"everything that is no good":        {"dugldu", backup.RetentionPolicy{DropDamaged: true, DropUnfinished: true}, "DugDDU"},
+		"what is not good is not the last":  {"duvxg", backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}, "Dunng"},
+		"the newest good one is an old one": {"ddddg", backup.RetentionPolicy{Within: day, DropDamaged: true}, "DDDDg"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -132,7 +132,7 @@ func TestRetain(t *testing.T) {
 			left := s.describeRemaining()
 			for i, r := range done {
 				require.Equal(t, s.made[i], r.Prefix)
-				require.NotEmpty(t, r.Why)
+				require.NotEmpty(t, r.Reason)
 				require.Equal(t, r.Removed, left[i] == '-', "%s of %s", r.Prefix, left)
 			}
 			_, err = backup.Verify(t.Context(), s, s.made[strings.IndexByte(tt.stock, 'g')])
@@ -146,7 +146,7 @@ func TestRetainWithoutGoodOne(t *testing.T) {
 	for _, letters := range []string{"d", "u", "uuu", "dmlvxu"} {
 		s := newRetentionFixture(t, letters)
 		before := maps.Clone(s.objects)
-		keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}
+		keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}
 		all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
 		requireKind(t, lifecycle.Precondition, err)
 		require.ErrorContains(t, err, "no backup of the host is good")
@@ -154,7 +154,7 @@ func TestRetainWithoutGoodOne(t *testing.T) {
 		require.Equal(t, strings.ToLower(formatRetentionResults(all)), formatRetentionResults(all))
 		require.Empty(t, cmp.Diff(before, s.objects))
 	}
-	all, err := backup.Retain(t.Context(), newMemoryStore(), info.Host, backup.Keep{Last: 1})
+	all, err := backup.Retain(t.Context(), newMemoryStore(), info.Host, backup.RetentionPolicy{Last: 1})
 	require.NoError(t, err, "a new node has no backup")
 	require.Empty(t, all)
 }
@@ -164,24 +164,30 @@ func TestRetainInvalid(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
 	before := maps.Clone(s.objects)
 	for what, call := range map[string]func() error{
-		"empty policy":     func() error { return retainError(t, s, info.Host, backup.Keep{}) },
-		"names only":       func() error { return retainError(t, s, info.Host, backup.Keep{Prefixes: s.made}) },
-		"negative number":  func() error { return retainError(t, s, info.Host, backup.Keep{Last: -1, Within: day}) },
-		"negative time":    func() error { return retainError(t, s, info.Host, backup.Keep{Last: 1, Within: -1}) },
-		"no host":          func() error { return retainError(t, s, "", backup.Keep{Last: 1}) },
-		"all hosts":        func() error { return retainError(t, s, "*", backup.Keep{Last: 1}) },
-		"no store":         func() error { return retainError(t, nil, info.Host, backup.Keep{Last: 1}) },
-		"not a prefix":     func() error { return retainError(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{"x"}}) },
-		"of another host":  func() error { return retainError(t, s, "ncn-w002", backup.Keep{Last: 1, Prefixes: s.made[:1]}) },
-		"an empty prefix":  func() error { return retainError(t, s, info.Host, backup.Keep{Last: 1, Prefixes: []string{""}}) },
-		"climbing as host": func() error { return retainError(t, s, "../ncn-w001", backup.Keep{Last: 1}) },
+		"empty policy":    func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{}) },
+		"names only":      func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{Prefixes: s.made}) },
+		"negative number": func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{Last: -1, Within: day}) },
+		"negative time":   func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{Last: 1, Within: -1}) },
+		"no host":         func() error { return retainError(t, s, "", backup.RetentionPolicy{Last: 1}) },
+		"all hosts":       func() error { return retainError(t, s, "*", backup.RetentionPolicy{Last: 1}) },
+		"no store":        func() error { return retainError(t, nil, info.Host, backup.RetentionPolicy{Last: 1}) },
+		"not a prefix": func() error {
+			return retainError(t, s, info.Host, backup.RetentionPolicy{Last: 1, Prefixes: []string{"x"}})
+		},
+		"of another host": func() error {
+			return retainError(t, s, "ncn-w002", backup.RetentionPolicy{Last: 1, Prefixes: s.made[:1]})
+		},
+		"an empty prefix": func() error {
+			return retainError(t, s, info.Host, backup.RetentionPolicy{Last: 1, Prefixes: []string{""}})
+		},
+		"climbing as host": func() error { return retainError(t, s, "../ncn-w001", backup.RetentionPolicy{Last: 1}) },
 	} {
 		requireKind(t, lifecycle.Invalid, call())
 		require.Empty(t, cmp.Diff(before, s.objects), what)
 	}
 }
 
-func retainError(t testing.TB, s backup.Store, host string, keep backup.Keep) error {
+func retainError(t testing.TB, s backup.Store, host string, keep backup.RetentionPolicy) error {
 	if shelf, ok := s.(*retentionFixture); ok && shelf == nil {
 		s = nil
 	}
@@ -191,7 +197,7 @@ func retainError(t testing.TB, s backup.Store, host string, keep backup.Keep) er
 
 func TestRetainNamed(t *testing.T) {
 	s := newRetentionFixture(t, "gggdu")
-	keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]}}
+	keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]}}
 	all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
 	require.Equal(t, "gGgdu", formatRetentionResults(all))
@@ -202,16 +208,16 @@ func TestRetainNamed(t *testing.T) {
 func TestRetainFromTheFuture(t *testing.T) {
 	s := newRetentionFixture(t, "ggggg")
 	now := s.now.Add(-36 * time.Hour) // the newest two are of the future
-	all, err := backup.Retain(t.Context(), s, info.Host, backup.Keep{Last: 1}, backup.AsOf(now))
+	all, err := backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{Last: 1}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "gggGG", formatRetentionResults(all))
 	require.Equal(t, "+++--", s.describeRemaining())
-	require.Contains(t, all[1].Why, "a clock is or was wrong")
+	require.Contains(t, all[1].Reason, "a clock is or was wrong")
 
-	all, err = backup.Retain(t.Context(), s, info.Host, backup.Keep{Last: 1, Within: time.Hour}, backup.AsOf(now.Add(-100*day)))
+	all, err = backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{Last: 1, Within: time.Hour}, backup.AsOf(now.Add(-100*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ggg", formatRetentionResults(all), "with a clock that stands long ago, nothing is removed")
-	all, err = backup.Retain(t.Context(), s, info.Host, backup.Keep{Within: day}, backup.AsOf(now.Add(1000*day)))
+	all, err = backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{Within: day}, backup.AsOf(now.Add(1000*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ggG", formatRetentionResults(all), "one that is far ahead makes nothing old")
 }
@@ -226,7 +232,7 @@ func TestRetainLeavesWhatIsNotIts(t *testing.T) {
 	for _, key := range foreign {
 		s.objects[key] = []byte("x")
 	}
-	keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}
+	keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}
 	_, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
 	require.Equal(t, "+--", s.describeRemaining())
@@ -248,10 +254,10 @@ func TestRetainArchivesThatNoManifestNames(t *testing.T) {
 		}
 		return s.now
 	}}
-	all, err := backup.Retain(t.Context(), store, info.Host, backup.Keep{Last: 2}, backup.AsOf(now))
+	all, err := backup.Retain(t.Context(), store, info.Host, backup.RetentionPolicy{Last: 2}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "guug", formatRetentionResults(all))
-	all, err = backup.Retain(t.Context(), store, info.Host, backup.Keep{Last: 2, DropUnfinished: true}, backup.AsOf(now))
+	all, err = backup.Retain(t.Context(), store, info.Host, backup.RetentionPolicy{Last: 2, DropUnfinished: true}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "guUg", formatRetentionResults(all))
 	require.Equal(t, s.made[0]+"/"+all[2].Archive, old)
@@ -279,7 +285,7 @@ func (s fixedTimeStore) List(ctx context.Context, prefix string) ([]backup.Objec
 
 // A running backup has an archive and no manifest. Neither its name nor the store's clock alone makes it count as a day old.
 func TestRetainUnderWay(t *testing.T) {
-	keep := backup.Keep{Last: 1, DropUnfinished: true}
+	keep := backup.RetentionPolicy{Last: 1, DropUnfinished: true}
 	for name, tt := range map[string]struct {
 		modified time.Duration // before now
 		want     string
@@ -315,7 +321,7 @@ func TestRetainUnderWay(t *testing.T) {
 
 // If the store fails during verification, nothing is removed. A later failure or a crash leaves no incomplete backup that looks complete, and the next call finishes the work.
 func TestRetainInterrupted(t *testing.T) {
-	keep := backup.Keep{Last: 1, DropDamaged: true, DropUnfinished: true}
+	keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}
 	removing := false
 	for k := 1; ; k++ {
 		s := newRetentionFixture(t, "ggdugu")
@@ -369,7 +375,7 @@ func (s *deletingStore) Get(ctx context.Context, key string) (io.ReadCloser, err
 // Retain checks again that the kept backup exists before it removes another.
 func TestRetainNewestVanishes(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
-	all, err := backup.Retain(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.Keep{Last: 1}, backup.AsOf(s.now))
+	all, err := backup.Retain(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.RetentionPolicy{Last: 1}, backup.AsOf(s.now))
 	requireKind(t, lifecycle.Conflict, err)
 	require.Equal(t, "ggg", formatRetentionResults(all))
 	require.Equal(t, "-++", s.describeRemaining())
@@ -383,7 +389,7 @@ func TestRetainAnything(t *testing.T) {
 		for range 1 + r.IntN(7) {
 			letters.WriteByte("gggdlmvxu"[r.IntN(9)])
 		}
-		keep := backup.Keep{
+		keep := backup.RetentionPolicy{
 			Last: r.IntN(4), Within: time.Duration(r.IntN(6)) * day, DropDamaged: r.IntN(2) == 0, DropUnfinished: r.IntN(2) == 0,
 		}
 		s := newRetentionFixture(t, letters.String())
@@ -419,7 +425,7 @@ func TestRetainTwice(t *testing.T) {
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := backup.Retain(t.Context(), s.memoryStore, info.Host, backup.Keep{Last: 2, DropDamaged: true}, backup.AsOf(s.now))
+			_, err := backup.Retain(t.Context(), s.memoryStore, info.Host, backup.RetentionPolicy{Last: 2, DropDamaged: true}, backup.AsOf(s.now))
 			done <- err
 		}()
 	}

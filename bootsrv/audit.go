@@ -17,13 +17,13 @@ const auditBatchDelay = 5 * time.Millisecond
 // auditor calls the audit function for each fetch in a separate goroutine, so that a slow audit never slows a boot. If the
 // queue is full, fetches are dropped and counted as lost. An auditor is safe for concurrent use.
 type auditor struct {
-	callback func(Fetch)
+	callback func(FetchRecord)
 	log      *slog.Logger
 	size     int
 	lost     atomic.Int64
 
 	mu       sync.Mutex
-	queue    []Fetch
+	queue    []FetchRecord
 	started  bool
 	closed   bool
 	notEmpty chan struct{} // signals that queue is no longer empty
@@ -31,13 +31,13 @@ type auditor struct {
 	drained  chan struct{} // closed when the goroutine has ended
 }
 
-func newAuditor(tell func(Fetch), size int, log *slog.Logger) *auditor {
+func newAuditor(tell func(FetchRecord), size int, log *slog.Logger) *auditor {
 	return &auditor{callback: tell, log: log, size: size,
 		notEmpty: make(chan struct{}, 1), stop: make(chan struct{}), drained: make(chan struct{})}
 }
 
 // enqueue queues f, or counts f as lost.
-func (a *auditor) enqueue(f *Fetch) {
+func (a *auditor) enqueue(f *FetchRecord) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closed || len(a.queue) >= a.size {
@@ -55,7 +55,7 @@ func (a *auditor) enqueue(f *Fetch) {
 
 func (a *auditor) processQueue() {
 	defer close(a.drained)
-	var batch []Fetch
+	var batch []FetchRecord
 	for {
 		select {
 		case <-a.notEmpty:
@@ -80,7 +80,7 @@ func (a *auditor) processQueue() {
 }
 
 // invokeCallback calls the audit function for one fetch. A panic of the audit function is logged and does not end the server.
-func (a *auditor) invokeCallback(f Fetch) {
+func (a *auditor) invokeCallback(f FetchRecord) {
 	defer func() {
 		if v := recover(); v != nil {
 			a.lost.Add(1)

@@ -26,19 +26,19 @@ import (
 // auditLog remembers fetches.
 type auditLog struct {
 	mu      sync.Mutex
-	fetches []bootsrv.Fetch
+	fetches []bootsrv.FetchRecord
 }
 
-func (l *auditLog) recordFetch(f bootsrv.Fetch) {
+func (l *auditLog) recordFetch(f bootsrv.FetchRecord) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.fetches = append(l.fetches, f)
 }
 
-func (l *auditLog) recordedFetches() []bootsrv.Fetch {
+func (l *auditLog) recordedFetches() []bootsrv.FetchRecord {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return append([]bootsrv.Fetch(nil), l.fetches...)
+	return append([]bootsrv.FetchRecord(nil), l.fetches...)
 }
 
 func TestAudit(t *testing.T) {
@@ -54,14 +54,14 @@ func TestAudit(t *testing.T) {
 	goleak.VerifyNone(t, others)
 	a, u := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.9.9.9")
 	raw := sha256.Sum256([]byte("raw text"))
-	want := []bootsrv.Fetch{
+	want := []bootsrv.FetchRecord{
 		{Endpoint: bootsrv.Ignition, Name: "u1", Client: a, Node: "n1", Status: 200, ETag: etag, Bytes: 9},
 		{Endpoint: bootsrv.Ignition, Name: "u1", Client: a, Node: "n1", Status: 304, ETag: etag},
 		{Endpoint: bootsrv.IgnitionBin, Client: a, Node: "n1", Status: 206, ETag: `"v1"`, Bytes: 3},
 		{Endpoint: bootsrv.Kickstart, Name: "raw.ks", Client: u, Status: 200, ETag: `"` + hex.EncodeToString(raw[:]) + `"`, Bytes: 8},
 		{Client: u, Status: 404},
 	}
-	ignore := cmpopts.IgnoreFields(bootsrv.Fetch{}, "At", "Took", "Note")
+	ignore := cmpopts.IgnoreFields(bootsrv.FetchRecord{}, "At", "Took", "Note")
 	got := heard.recordedFetches()
 	got[4].Bytes = 0
 	require.Empty(t, cmp.Diff(want, got, ignore, cmpopts.EquateComparable(netip.Addr{})))
@@ -75,21 +75,21 @@ func TestAuditNeverSlowsABoot(t *testing.T) {
 		var heard atomic.Int64
 		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Limits.AuditQueue = 4
-			cfg.Audit = func(bootsrv.Fetch) {
+			cfg.Audit = func(bootsrv.FetchRecord) {
 				<-hold
 				if heard.Add(1) == 2 {
 					panic(errors.New("the audit broke"))
 				}
 			}
 		})
-		require.Zero(t, c.Lost())
+		require.Zero(t, c.LostAuditRecords())
 		c.get("10.0.0.1", "/kickstart/raw.ks")
 		time.Sleep(time.Second)
 		synctest.Wait() // the first one is with the audit
 		for range 10 {
 			require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
 		}
-		require.EqualValues(t, 6, c.Lost())
+		require.EqualValues(t, 6, c.LostAuditRecords())
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -97,9 +97,9 @@ func TestAuditNeverSlowsABoot(t *testing.T) {
 		close(hold)
 		require.NoError(t, c.Close(t.Context()))
 		require.EqualValues(t, 5, heard.Load())
-		require.EqualValues(t, 7, c.Lost(), "with the one that broke it")
+		require.EqualValues(t, 7, c.LostAuditRecords(), "with the one that broke it")
 		require.Equal(t, 200, c.get("10.0.0.1", "/kickstart/raw.ks").Code)
-		require.EqualValues(t, 8, c.Lost(), "what comes after Close is counted")
+		require.EqualValues(t, 8, c.LostAuditRecords(), "what comes after Close is counted")
 	})
 }
 
@@ -118,8 +118,8 @@ func (h disconnectingWriter) Write(p []byte) (int, error) {
 func TestAuditOfARefusalThatWasRead(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	var seen []bootsrv.Fetch
-	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(t.TempDir()), Audit: func(f bootsrv.Fetch) { seen = append(seen, f) }})
+	var seen []bootsrv.FetchRecord
+	s := bootsrv.New(bootsrv.Config{Content: bootsrv.NewDir(t.TempDir()), Audit: func(f bootsrv.FetchRecord) { seen = append(seen, f) }})
 	s.ServeHTTP(disconnectingWriter{httptest.NewRecorder(), cancel}, httptest.NewRequestWithContext(ctx, http.MethodGet, "/nothing", nil))
 	require.NoError(t, s.Close(t.Context()))
 	require.Len(t, seen, 1)

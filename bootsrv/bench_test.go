@@ -94,7 +94,7 @@ func newBenchServer(b *testing.B, n int) (*bootsrv.Server, []string) {
 	index, err := bootsrv.NewIndex(nodes)
 	require.NoError(b, err)
 	s := bootsrv.New(bootsrv.Config{Content: content, Nodes: index, Ignition: &stubCompiler{}, Limits: bootsrv.Limits{PerClient: 1 << 20},
-		Audit: func(bootsrv.Fetch) {}})
+		Audit: func(bootsrv.FetchRecord) {}})
 	b.Cleanup(func() { _ = s.Close(context.Background()) })
 	require.NoError(b, s.Warm(b.Context()))
 	return s, names

@@ -281,7 +281,7 @@ func parseIdentityHeader(kind KeyKind, value string) (string, bool) {
 		return "", false
 	}
 	if kind == ByMAC {
-		return NormalMAC(value[strings.LastIndexByte(value, ' ')+1:])
+		return NormalizeMAC(value[strings.LastIndexByte(value, ' ')+1:])
 	}
 	return value, nodekey.IsValidSerial(value)
 }

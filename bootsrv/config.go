@@ -30,26 +30,26 @@ type Config struct {
 	BaseURL      string   // URL of this server for nodes, used in scripts; empty: from the request's Host header
 	Packages     []string // packages of the client installer; empty: "clusterware-node"
 	Limits       Limits
-	Audit        func(Fetch)  // called for each fetch, one at a time; see [Server.LostAuditRecords]
-	Log          *slog.Logger // nil means discard
+	Audit        func(FetchRecord) // called for each fetch, one at a time; see [Server.LostAuditRecords]
+	Log          *slog.Logger      // nil means discard
 }
 
 // Limits limits the resources that clients can use. A zero field means its default.
 type Limits struct {
-	Connections  int           // open connections, except those of Config.Proxies. Default: 16384
-	Concurrent   int           // concurrent requests for small bodies. Default: 4096
-	Transfers    int           // concurrent requests for files. Default: 1024
-	PerClient    int           // concurrent requests of either kind per client; twice as many connections. Default: 64
-	RetryAfter   time.Duration // the header Retry-After of a 503. Default: 5 s
-	WriteWithin  time.Duration // maximum time to send a small body, or 4 MiB of a file, or to read the request's body. Default: 1 min
-	RenderBytes  int64         // maximum size of a rendered or remote config. Default: 4 MiB
-	CacheBytes   int64         // memory for cached files and configs. Default: 64 MiB
-	RemoteFresh  time.Duration // time between two fetches of a remote config. Default: 1 min
-	RemoteStale  time.Duration // how long an old remote config is used while its source fails or has an invalid one. Default: 24 h
-	RemoteWithin time.Duration // maximum time of a fetch. Default: 10 s
-	AuditQueue   int           // fetches waiting for Audit. Default: 8192
-	PasswordRate int           // guesses in a row per client; then one per minute. Default: 5
-	PasswordAll  int           // guesses per minute from all clients. Default: 60
+	Connections    int           // open connections, except those of Config.Proxies. Default: 16384
+	Concurrent     int           // concurrent requests for small bodies. Default: 4096
+	Transfers      int           // concurrent requests for files. Default: 1024
+	PerClient      int           // concurrent requests of either kind per client; twice as many connections. Default: 64
+	RetryAfter     time.Duration // the header Retry-After of a 503. Default: 5 s
+	WriteTimeout   time.Duration // maximum time to send a small body, or 4 MiB of a file, or to read the request's body. Default: 1 min
+	RenderBytes    int64         // maximum size of a rendered or remote config. Default: 4 MiB
+	CacheBytes     int64         // memory for cached files and configs. Default: 64 MiB
+	RemoteTTL      time.Duration // time between two fetches of a remote config. Default: 1 min
+	RemoteMaxStale time.Duration // how long an old remote config is used while its source fails or has an invalid one. Default: 24 h
+	RemoteTimeout  time.Duration // maximum time of a fetch. Default: 10 s
+	AuditQueue     int           // fetches waiting for Audit. Default: 8192
+	PasswordRate   int           // guesses in a row per client; then one per minute. Default: 5
+	PasswordAll    int           // guesses per minute from all clients. Default: 60
 }
 
 // withDefaults replaces zero fields by their defaults.
@@ -59,12 +59,12 @@ func (l Limits) withDefaults() Limits {
 	l.Transfers = cmp.Or(l.Transfers, 1024)
 	l.PerClient = cmp.Or(l.PerClient, 64)
 	l.RetryAfter = cmp.Or(l.RetryAfter, 5*time.Second)
-	l.WriteWithin = cmp.Or(l.WriteWithin, time.Minute)
+	l.WriteTimeout = cmp.Or(l.WriteTimeout, time.Minute)
 	l.RenderBytes = cmp.Or(l.RenderBytes, 4<<20)
 	l.CacheBytes = cmp.Or(l.CacheBytes, 64<<20)
-	l.RemoteFresh = cmp.Or(l.RemoteFresh, time.Minute)
-	l.RemoteStale = cmp.Or(l.RemoteStale, 24*time.Hour)
-	l.RemoteWithin = cmp.Or(l.RemoteWithin, 10*time.Second)
+	l.RemoteTTL = cmp.Or(l.RemoteTTL, time.Minute)
+	l.RemoteMaxStale = cmp.Or(l.RemoteMaxStale, 24*time.Hour)
+	l.RemoteTimeout = cmp.Or(l.RemoteTimeout, 10*time.Second)
 	l.AuditQueue = cmp.Or(l.AuditQueue, 8192)
 	l.PasswordRate = cmp.Or(l.PasswordRate, 5)
 	l.PasswordAll = cmp.Or(l.PasswordAll, 60)
@@ -82,7 +82,7 @@ type Compiler interface {
 }
 
 // Linter is an optional interface of a [Compiler] that returns warnings for valid configs. [Lint] uses it.
-type Critic interface {
+type Linter interface {
 	// Report returns one line per warning. The error is that of Compile.
 	Report(name string, data []byte) ([]string, error)
 }
@@ -110,7 +110,7 @@ type Gate interface {
 }
 
 // FetchRecord is the audit record of an answered request.
-type Fetch struct {
+type FetchRecord struct {
 	At       time.Time
 	Took     time.Duration
 	Endpoint Endpoint
@@ -154,8 +154,8 @@ func (c Config) Check() error {
 		}
 	}
 	l := c.Limits
-	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter), int64(l.WriteWithin), l.RenderBytes, l.CacheBytes,
-		int64(l.RemoteFresh), int64(l.RemoteStale), int64(l.RemoteWithin), int64(l.AuditQueue), int64(l.PasswordRate), int64(l.PasswordAll)) < 0 {
+	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter), int64(l.WriteTimeout), l.RenderBytes, l.CacheBytes,
+		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout), int64(l.AuditQueue), int64(l.PasswordRate), int64(l.PasswordAll)) < 0 {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "", "a field of Config.Limits is negative: set a positive limit, or 0 for the default")
 	}
 	return nil

@@ -462,7 +462,7 @@ func (failingContent) List(context.Context, string) ([]string, error) { return n
 // TestConformanceGate fetches behind a Gate, in the ways in which the token may come. The token appears in no refusal and
 // no audit record.
 func TestConformanceGate(t *testing.T) {
-	var audit []bootsrv.Fetch
+	var audit []bootsrv.FetchRecord
 	const token = "open-sesame"
 	open := true
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
@@ -472,7 +472,7 @@ func TestConformanceGate(t *testing.T) {
 		}
 		return "", lifecycle.Errorf(lifecycle.Denied, "", "", "outside its boot window")
 	})
-	cfg.Audit = func(f bootsrv.Fetch) { audit = append(audit, f) }
+	cfg.Audit = func(f bootsrv.FetchRecord) { audit = append(audit, f) }
 	s := bootsrv.New(cfg)
 	targets := []string{"/kickstart/ks.cfg", "/kickstart/node.cfg", "/ztp/script", "/ignition/uid-1"}
 	for _, target := range targets {

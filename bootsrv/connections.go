@@ -30,7 +30,7 @@ func (s *Server) HTTPServer(addr string) *http.Server {
 	return &http.Server{
 		Addr: addr, Handler: s,
 		ReadHeaderTimeout: 10 * time.Second,
-		ReadTimeout:       s.cfg.Limits.WriteWithin, // for the bodies of requests that net/http answers without the handler
+		ReadTimeout:       s.cfg.Limits.WriteTimeout, // for the bodies of requests that net/http answers without the handler
 		IdleTimeout:       30 * time.Second,
 		MaxHeaderBytes:    8 << 10,
 		ConnContext:       s.connContext,

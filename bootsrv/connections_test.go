@@ -93,7 +93,7 @@ func TestRefusedConnectionIsNotAnswered(t *testing.T) {
 		fetches := 0
 		c := newCoreServer(t, func(cfg *bootsrv.Config) {
 			cfg.Limits = bootsrv.Limits{PerClient: 1}
-			cfg.Audit = func(bootsrv.Fetch) { fetches++ }
+			cfg.Audit = func(bootsrv.FetchRecord) { fetches++ }
 		})
 		l := newPipeListener()
 		web := c.HTTPServer("")

@@ -23,9 +23,9 @@ type Content interface {
 }
 
 // Storer is an optional interface of a [Content] that can store converted packages.
-type Keeper interface {
+type Storer interface {
 	// Store saves the output of write under name atomically: Open never returns an incomplete file. Store does not replace an existing file.
-	Keep(ctx context.Context, name string, write func(io.Writer) error) error
+	Store(ctx context.Context, name string, write func(io.Writer) error) error
 }
 
 // File is an open file. A File belongs to one goroutine, which closes Body.

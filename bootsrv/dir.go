@@ -36,7 +36,7 @@ type Dir struct {
 
 var (
 	_ Content = (*Dir)(nil)
-	_ Keeper  = (*Dir)(nil)
+	_ Storer  = (*Dir)(nil)
 )
 
 // NewDir returns the content of the directory at path, and does no I/O. Each call opens the directory again, so the directory
@@ -210,7 +210,7 @@ func fileNotFoundError(name string) error {
 // Store stores the output of write under name, readable for everybody. Store writes a temporary file, syncs the file, and links
 // it to name. If name exists already, Store leaves the existing file, and returns no error. If name exists from the start, Store
 // does not call write. The returned error wraps that of write. The file system must support hard links.
-func (d *Dir) Keep(ctx context.Context, name string, write func(io.Writer) error) error {
+func (d *Dir) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	return lifecycle.Wrap(d.classifyError(name, d.storeFile(ctx, name, write)), "bootsrv.Dir.Store", "")
 }
 

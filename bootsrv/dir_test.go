@@ -156,7 +156,7 @@ func TestDirKeepLeftovers(t *testing.T) {
 	got, err := readContentFile(t, d, "clientpkgs/tar/linked.tar.gz")
 	require.NoError(t, err)
 	require.Equal(t, "whole", got)
-	require.NoError(t, d.Keep(t.Context(), "clientpkgs/tar/new.tar.gz", func(w io.Writer) error {
+	require.NoError(t, d.Store(t.Context(), "clientpkgs/tar/new.tar.gz", func(w io.Writer) error {
 		_, err := io.WriteString(w, "new")
 		return err
 	}))
@@ -177,7 +177,7 @@ func TestDirKeepLeftovers(t *testing.T) {
 func TestDirKeepCanceled(t *testing.T) {
 	dir := writeTempDir(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
-	err := bootsrv.NewDir(dir).Keep(ctx, "clientpkgs/tar/a", func(w io.Writer) error {
+	err := bootsrv.NewDir(dir).Store(ctx, "clientpkgs/tar/a", func(w io.Writer) error {
 		_, _ = io.WriteString(w, "first")
 		cancel()
 		_, _ = io.WriteString(w, "second")
@@ -192,7 +192,7 @@ func TestDirKeepCanceled(t *testing.T) {
 // A disk error leaves no file, even if write does not notice the error.
 func TestDirKeepDiskFails(t *testing.T) {
 	dir := writeTempDir(t, nil)
-	err := bootsrv.NewDir(dir).Keep(t.Context(), "clientpkgs/tar/a", func(w io.Writer) error {
+	err := bootsrv.NewDir(dir).Store(t.Context(), "clientpkgs/tar/a", func(w io.Writer) error {
 		_, _ = io.WriteString(w, "first")
 		err := bootsrv.BreakDisk(w)
 		_, _ = io.WriteString(w, "second")

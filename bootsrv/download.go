@@ -108,7 +108,7 @@ func (s *Server) convertToTar(ctx context.Context, arch, name string) (string, e
 		return "", lifecycle.NotFound.Errorf("there is no tar package %s for %s, and this server converts no rpms: "+
 			"put it into clientpkgs/tar, or enable the conversion", name, arch)
 	}
-	keeper, _ := s.cfg.Content.(Keeper)
+	keeper, _ := s.cfg.Content.(Storer)
 	for _, ending := range []string{".tar.gz", ".tgz", ".tar"} {
 		name = strings.TrimSuffix(name, ending)
 	}
@@ -123,7 +123,7 @@ func (s *Server) convertToTar(ctx context.Context, arch, name string) (string, e
 			return err
 		}
 		defer in.Body.Close()
-		err = keeper.Keep(ctx, packageDir(packages.Tar)+tar, func(out io.Writer) error {
+		err = keeper.Store(ctx, packageDir(packages.Tar)+tar, func(out io.Writer) error {
 			return s.cfg.Converter.Convert(ctx, in.Body, out)
 		})
 		if err != nil {
@@ -135,6 +135,6 @@ func (s *Server) convertToTar(ctx context.Context, arch, name string) (string, e
 
 // canConvertRPM reports whether this server can convert rpms into tars.
 func (s *Server) canConvertRPM() bool {
-	_, keeps := s.cfg.Content.(Keeper)
+	_, keeps := s.cfg.Content.(Storer)
 	return keeps && s.cfg.Converter != nil
 }

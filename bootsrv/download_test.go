@@ -173,7 +173,7 @@ func (m *memContent) List(_ context.Context, dir string) ([]string, error) {
 	return names, nil
 }
 
-func (m *memContent) Keep(_ context.Context, name string, write func(io.Writer) error) error {
+func (m *memContent) Store(_ context.Context, name string, write func(io.Writer) error) error {
 	var b strings.Builder
 	if err := write(&b); err != nil {
 		return err
@@ -208,7 +208,7 @@ type panickingConverter struct{}
 
 func (panickingConverter) Convert(context.Context, io.Reader, io.Writer) error {
 	var none *memContent
-	return none.Keep(context.Background(), none.files["x"], nil)
+	return none.Store(context.Background(), none.files["x"], nil)
 }
 
 // A panic of the converter does not end the server, and leaves no partial file.
@@ -269,7 +269,7 @@ func TestDownloadListsOnce(t *testing.T) {
 			require.Equal(t, "one", get())
 		}
 		require.Equal(t, 1, m.lists)
-		require.NoError(t, m.Keep(t.Context(), "clientpkgs/rpm/tool-2-1.x86_64.rpm", func(w io.Writer) error {
+		require.NoError(t, m.Store(t.Context(), "clientpkgs/rpm/tool-2-1.x86_64.rpm", func(w io.Writer) error {
 			_, err := io.WriteString(w, "two")
 			return err
 		}))

@@ -32,7 +32,7 @@ func ExampleServer() {
 	s := bootsrv.New(bootsrv.Config{
 		Content: bootsrv.NewDir(dir),
 		Nodes:   nodes,
-		Audit:   func(f bootsrv.Fetch) { fmt.Println(f.Node, "fetched", f.Endpoint, f.Name, f.Status) },
+		Audit:   func(f bootsrv.FetchRecord) { fmt.Println(f.Node, "fetched", f.Endpoint, f.Name, f.Status) },
 	})
 
 	w := httptest.NewRecorder() // asks from 192.0.2.1

@@ -450,7 +450,7 @@ func TestHostileSlowHeaders(t *testing.T) {
 func TestHostileSlowBody(t *testing.T) {
 	cfg := headConfig(t, writeContentTree(t, headFiles()))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return true, nil }
-	cfg.Limits.WriteWithin = time.Second
+	cfg.Limits.WriteTimeout = time.Second
 	l := startLiveServer(t, cfg)
 	conn, err := net.Dial("tcp", l.addr)
 	require.NoError(t, err)
@@ -492,7 +492,7 @@ func TestHostileSlowReaders(t *testing.T) {
 	require.NoError(t, large.Truncate(256<<20))
 	require.NoError(t, large.Close())
 	cfg := headConfig(t, root)
-	cfg.Limits.Transfers, cfg.Limits.WriteWithin = 4, time.Second
+	cfg.Limits.Transfers, cfg.Limits.WriteTimeout = 4, time.Second
 	l := startLiveServer(t, cfg)
 	const target = "/install/client/download/rpm/large.rpm"
 	for range cfg.Limits.Transfers {

@@ -111,7 +111,7 @@ func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err er
 			i, ok = l.addr[nodekey.NormalizeAddr(addr)]
 		}
 	case ByMAC:
-		if mac, valid := NormalMAC(key); valid {
+		if mac, valid := NormalizeMAC(key); valid {
 			i, ok = l.mac[mac]
 		}
 	case ByUUID:

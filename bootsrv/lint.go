@@ -233,7 +233,7 @@ func (l *configLinter) lintIgnition(ctx context.Context, n *Node) {
 
 // addCompilerWarnings adds the Compiler's warnings for the node's valid config.
 func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *Node) {
-	critic, ok := l.s.cfg.Ignition.(Critic)
+	critic, ok := l.s.cfg.Ignition.(Linter)
 	f, _, err := l.s.loadIgnitionSource(ctx, n)
 	if !ok || err != nil {
 		return

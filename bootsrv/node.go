@@ -90,7 +90,7 @@ func (n Node) normalizeKeys() (Node, error) {
 	n.Arch = arch
 	macs := make([]string, len(n.MACs))
 	for i, mac := range n.MACs {
-		if macs[i], ok = NormalMAC(mac); !ok {
+		if macs[i], ok = NormalizeMAC(mac); !ok {
 			return refuse("MAC address %.80q: want a unicast address such as 52:54:00:12:34:56", mac)
 		}
 	}
@@ -108,7 +108,7 @@ func (n Node) normalizeKeys() (Node, error) {
 // NormalizeMAC returns a MAC address in the form of [Node].MACs. NormalizeMAC accepts "52:54:00:12:34:56", "52-54-00-12-34-56",
 // "5254.0012.3456" and "525400123456", in upper and lower case. Addresses of all zeros, multicast and broadcast addresses are
 // refused.
-func NormalMAC(s string) (string, bool) { return nodekey.NormalizeMAC(s) }
+func NormalizeMAC(s string) (string, bool) { return nodekey.NormalizeMAC(s) }
 
 // checkAttributes returns an Invalid error for names that templates cannot use, and for values that are too long or not text.
 func checkAttributes(attrs map[string]string) error {

@@ -65,9 +65,9 @@ func TestPassword(t *testing.T) {
 // A failing check accepts no password, and the password is not leaked.
 func TestPasswordFails(t *testing.T) {
 	var log bytes.Buffer
-	var told []bootsrv.Fetch
+	var told []bootsrv.FetchRecord
 	s := bootsrv.New(bootsrv.Config{
-		Log: slog.New(slog.NewTextHandler(&log, nil)), Audit: func(f bootsrv.Fetch) { told = append(told, f) },
+		Log: slog.New(slog.NewTextHandler(&log, nil)), Audit: func(f bootsrv.FetchRecord) { told = append(told, f) },
 		Password: func(_ context.Context, p lifecycle.Secret) (bool, error) { return true, fmt.Errorf("no: %v", p) },
 	})
 	w := sendRequest(t, s, "POST", "http://head/install/password", rightGuess)

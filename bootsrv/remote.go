@@ -87,12 +87,12 @@ func (c *remoteCache) needsRefresh(have *remoteConfig) bool {
 	if have.err != nil {
 		return time.Since(have.tried) >= remoteRetryDelay
 	}
-	return !have.pinned && time.Since(have.at) >= c.limits.RemoteFresh
+	return !have.pinned && time.Since(have.at) >= c.limits.RemoteTTL
 }
 
 // canServeStale reports whether the cached config may be used while its source fails.
 func (c *remoteCache) canServeStale(have *remoteConfig) bool {
-	return have.file != nil && time.Since(have.at) < c.limits.RemoteStale
+	return have.file != nil && time.Since(have.at) < c.limits.RemoteMaxStale
 }
 
 // refreshConfig fetches a config, or joins a running fetch, and returns the new state. If the old config can be used, refreshConfig waits only
@@ -104,7 +104,7 @@ func (c *remoteCache) refreshConfig(ctx context.Context, raw string, have *remot
 		return have, err
 	}
 	fetch := func(ctx context.Context) (*remoteConfig, error) { return c.fetchAndCache(ctx, t, have), nil }
-	patience := 2 * c.limits.RemoteWithin // includes the wait for a free slot
+	patience := 2 * c.limits.RemoteTimeout // includes the wait for a free slot
 	if c.canServeStale(have) {
 		patience = revalidateTimeout
 		if have.err != nil {
@@ -152,7 +152,7 @@ func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *
 			f, err = nil, t.wrapError(lifecycle.Errorf(lifecycle.Internal, "", "", "the source or the compiler panicked: %v; report this bug to its author", r))
 		}
 	}()
-	ctx, cancel := context.WithTimeout(ctx, c.limits.RemoteWithin)
+	ctx, cancel := context.WithTimeout(ctx, c.limits.RemoteTimeout)
 	defer cancel()
 	most := c.limits.RenderBytes
 	name, data, err := t.source.Fetch(ctx, t.url, most)

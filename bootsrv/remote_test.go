@@ -99,7 +99,7 @@ func (get remoteGetter) requireFailure(t *testing.T, url string, kind lifecycle.
 func TestRemoteIsFreshThenAskedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: "one"}
-		get := newRemoteGetter(s, bootsrv.Limits{RemoteFresh: time.Minute})
+		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute})
 		require.Empty(t, get.requireServed(t, remoteURL, "one"))
 		s.setResponse("two", nil, 0)
 		time.Sleep(59 * time.Second)
@@ -146,7 +146,7 @@ func TestRemoteServesTheOldOneWhenItsSourceFails(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &scriptedSource{data: "one"}
-				get := newRemoteGetter(s, bootsrv.Limits{RemoteFresh: time.Minute, RemoteStale: time.Hour})
+				get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute, RemoteMaxStale: time.Hour})
 				get.requireServed(t, remoteURL, "one")
 				s.setResponse("", failure, 0)
 				time.Sleep(2 * time.Minute)
@@ -212,7 +212,7 @@ func TestRemoteServesTheOldOnesWhileItsSourceHangs(t *testing.T) {
 func TestRemoteNotFoundIsAnAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: "one"}
-		get := newRemoteGetter(s, bootsrv.Limits{RemoteFresh: time.Minute})
+		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute})
 		get.requireServed(t, remoteURL, "one")
 		s.setResponse("", lifecycle.Errorf(lifecycle.NotFound, "test", "", "gone"), 0)
 		time.Sleep(time.Minute)
@@ -242,7 +242,7 @@ func TestRemoteDigest(t *testing.T) {
 		sum := sha256.Sum256([]byte("one"))
 		pinned := remoteURL + "#sha256=" + strings.ToUpper(hex.EncodeToString(sum[:]))
 		s := &scriptedSource{data: "two"}
-		get := newRemoteGetter(s, bootsrv.Limits{RemoteFresh: time.Minute, RemoteStale: time.Hour})
+		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute, RemoteMaxStale: time.Hour})
 		err := get.requireFailure(t, pinned, lifecycle.Precondition)
 		require.ErrorContains(t, err, "its SHA-256 is 3fc4ccfe745870e2c0d99f71f30ff0656c8dedd41cc1d7d3d376b0dbe685e2f3")
 		require.Equal(t, []string{remoteURL}, s.asked, "the pin is not sent")
@@ -261,7 +261,7 @@ func TestRemoteDigest(t *testing.T) {
 func TestRemoteLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: strings.Repeat("x", 101)}
-		get := newRemoteGetter(s, bootsrv.Limits{RenderBytes: 100, RemoteWithin: 10 * time.Second})
+		get := newRemoteGetter(s, bootsrv.Limits{RenderBytes: 100, RemoteTimeout: 10 * time.Second})
 		require.ErrorContains(t, get.requireFailure(t, remoteURL, lifecycle.Precondition), "larger than 100 bytes")
 		s.setResponse("x", nil, time.Hour)
 		began := time.Now()
@@ -274,7 +274,7 @@ func TestRemoteLimits(t *testing.T) {
 func TestRemoteStormIsNotPassedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{takes: time.Hour}
-		get := newRemoteGetter(s, bootsrv.Limits{RemoteWithin: 10 * time.Second})
+		get := newRemoteGetter(s, bootsrv.Limits{RemoteTimeout: 10 * time.Second})
 		began := time.Now()
 		var wg sync.WaitGroup
 		var late atomic.Int32
@@ -298,7 +298,7 @@ func TestRemoteStormIsNotPassedOn(t *testing.T) {
 func TestRemoteIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: strings.Repeat("x", 1000)}
-		get := newRemoteGetter(s, bootsrv.Limits{CacheBytes: 4 * 10 * 1600, RenderBytes: 1000, RemoteFresh: time.Hour}) // a quarter: 10 configs
+		get := newRemoteGetter(s, bootsrv.Limits{CacheBytes: 4 * 10 * 1600, RenderBytes: 1000, RemoteTTL: time.Hour}) // a quarter: 10 configs
 		url := func(i int) string { return fmt.Sprintf("%s?%d", remoteURL, i) }
 		for i := range 20 {
 			get.requireServed(t, url(i), s.data)

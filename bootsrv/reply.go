@@ -92,7 +92,7 @@ type writeDeadline struct {
 }
 
 func (s *Server) newWriteDeadline(w http.ResponseWriter) writeDeadline {
-	return writeDeadline{*http.NewResponseController(w), s.cfg.Limits.WriteWithin}
+	return writeDeadline{*http.NewResponseController(w), s.cfg.Limits.WriteTimeout}
 }
 
 // extendTimeout restarts the time limit. Errors are ignored, because some ResponseWriters, such as those of tests, have no deadlines.

@@ -79,7 +79,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	if hr.ContentLength != 0 {
 		s.setBodyDeadline(w, hr)
 	}
-	var f Fetch
+	var f FetchRecord
 	if s.cfg.Audit != nil {
 		f.At = time.Now()
 	}
@@ -100,7 +100,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 // setBodyDeadline limits the time to read the request's body. Otherwise, net/http could wait for ever for the body before it writes
 // the answer, and the request would keep its slot.
 func (s *Server) setBodyDeadline(w http.ResponseWriter, r *http.Request) {
-	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.cfg.Limits.WriteWithin)) // net/http removes the deadline
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(s.cfg.Limits.WriteTimeout)) // net/http removes the deadline
 	if r.ProtoMajor == 1 {
 		w.Header().Set("Connection", "close")
 	}
@@ -112,7 +112,7 @@ const statusClientClosed = 499
 func isClientGone(r *http.Request) bool { return errors.Is(r.Context().Err(), context.Canceled) }
 
 // dispatchRequest writes the answer, or returns an error without having written anything.
-func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *Fetch) error {
+func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *FetchRecord) error {
 	handle, wrong := routeRequest(r)
 	var err error
 	if r.from, err = s.authorizeClient(r.Request); err != nil {
@@ -159,7 +159,7 @@ func newRequestID() string { return strconv.FormatUint(rand.Uint64(), 36) }
 
 // LostAuditRecords returns the number of fetches without a completed call of Config.Audit: the queue was full, the server was closed, or
 // Audit panicked.
-func (s *Server) Lost() int64 { return s.audit.lost.Load() }
+func (s *Server) LostAuditRecords() int64 { return s.audit.lost.Load() }
 
 // Close cancels running conversions of packages, and waits until Config.Audit was called for all queued fetches. Later fetches
 // are counted as lost. Errors: Timeout and Canceled when ctx ends first.

@@ -63,7 +63,7 @@ func TestConfigThatCannotBe(t *testing.T) {
 		"credential": {BaseURL: "https://u:hunter2@head"},
 		"shell":      {BaseURL: "https://$(reboot)/"},
 		"limit":      {Limits: bootsrv.Limits{PerClient: -1}},
-		"time":       {Limits: bootsrv.Limits{WriteWithin: -1}},
+		"time":       {Limits: bootsrv.Limits{WriteTimeout: -1}},
 		"package":    {Packages: []string{"tool", "$(reboot)"}},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -45,7 +45,7 @@ func upgradeTenThousandNodes(t *testing.T, order crus.Order, jobs time.Duration)
 		w, c := newTestCluster(t, 10_000)
 		s := newTestSession(w)
 		s.UpgradeStepSize, s.Order = 500, order
-		c.Load(jobs)
+		c.KeepBusy(jobs)
 		sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 		require.NoError(t, runSession(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventEnd {
@@ -53,7 +53,7 @@ func upgradeTenThousandNodes(t *testing.T, order crus.Order, jobs time.Duration)
 				most = max(most, sample[0].Value.Uint64()+sample[1].Value.Uint64())
 			}
 		})))
-		require.Empty(t, c.Killed())
+		require.Empty(t, c.KilledJobs())
 	})
 	t.Logf("%s: %v, at most %d MiB of live heap and stacks", t.Name(), time.Since(start), most>>20)
 	return most >> 20
@@ -124,12 +124,12 @@ func measureUpgrade(t *testing.T, load jobEnds, order crus.Order) (makespan, idl
 			for _, end := range load[i] {
 				lengths, last = append(lengths, time.Duration((end-last)*float64(time.Hour))), end
 			}
-			c.Run(x, lengths...)
+			c.RunJobs(x, lengths...)
 		}
 		s := newTestSession(w)
-		s.WLM, s.UpgradeStepSize, s.Order, s.Poll = meter, costStep, order, time.Minute
+		s.WLM, s.UpgradeStepSize, s.Order, s.PollInterval = meter, costStep, order, time.Minute
 		require.NoError(t, runSession(t, w, s))
-		require.Empty(t, c.Killed())
+		require.Empty(t, c.KilledJobs())
 		makespan, idle = time.Since(meter.began).Hours(), meter.hours
 	})
 	return makespan, idle

@@ -97,7 +97,7 @@ func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
 // saveStepResult makes v the result of the current step.
 func saveStepResult(ctx context.Context, v any) {
 	text, _ := json.Marshal(v) // strings, times and booleans
-	lifecycle.Remark(ctx, string(text))
+	lifecycle.SetStepMessage(ctx, string(text))
 }
 
 // loadStepResult returns the value that a step has saved, or the zero value if the step has not succeeded.
@@ -151,9 +151,9 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 		}
 		if why != told {
 			told = why
-			lifecycle.Notify(ctx, what, why)
+			lifecycle.NotifyWaiting(ctx, what, why)
 		}
-		now, interval := time.Now(), n.Poll
+		now, interval := time.Now(), n.PollInterval
 		if execution.Step == stepDrain {
 			interval = n.scheduler.drainPollInterval()
 		}

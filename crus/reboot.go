@@ -111,7 +111,7 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 		case hasRebooted(ctx, state) && state.Invalid:
 			return "", permanentErrorf(lifecycle.Precondition, "registered with less hardware than is configured: %s", state.State)
 		case hasRebooted(ctx, state) && state.Responding:
-			lifecycle.Remark(ctx, "booted at "+state.Booted.Format(time.RFC3339))
+			lifecycle.SetStepMessage(ctx, "booted at "+state.Booted.Format(time.RFC3339))
 			return "", nil
 		case waited-doneFrom >= n.ReadyTimeout:
 			return "", permanentErrorf(lifecycle.Timeout, "not registered after a new boot within %v: %s", n.ReadyTimeout, state.State)
@@ -119,7 +119,7 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 		return "not registered after a new boot yet", nil
 	})
 	if n.wasResumed {
-		lifecycle.Remark(ctx, "booted, but "+raceWarning)
+		lifecycle.SetStepMessage(ctx, "booted, but "+raceWarning)
 	}
 	return err
 }
@@ -129,7 +129,7 @@ func (n *nodeRun) redrainIfResumed(ctx context.Context, state Node) error {
 	var err error
 	if !state.Drained {
 		if !n.wasResumed {
-			lifecycle.Notify(ctx, "the boot", raceWarning)
+			lifecycle.NotifyWaiting(ctx, "the boot", raceWarning)
 		}
 		n.wasResumed, n.drainedSince = true, time.Time{}
 		err = n.sendDrain(ctx, n.drainReason(ctx))
@@ -150,7 +150,7 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 	if n.Image == nil && n.Health == nil {
 		return nil
 	}
-	return lifecycle.Wait(ctx, "the checks", n.Poll, n.ReadyTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, "the checks", n.PollInterval, n.ReadyTimeout, func(ctx context.Context) (bool, string, error) {
 		if n.Image != nil {
 			image, err := n.Image(ctx, n.name)
 			if err != nil {

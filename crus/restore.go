@@ -60,7 +60,7 @@ func (n *nodeRun) resumeNode(ctx context.Context) error {
 		case !staysOut && state.Reason != earlier.Reason && !state.ReasonTime.Before(state.Booted):
 			return "", permanentErrorf(lifecycle.Precondition, "drained after the boot: %s", state.Reason)
 		}
-		lifecycle.Remark(ctx, "stays out of service: "+state.Reason)
+		lifecycle.SetStepMessage(ctx, "stays out of service: "+state.Reason)
 		return "", nil
 	})
 }

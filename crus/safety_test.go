@@ -90,7 +90,7 @@ func (c *scenario) resumeNodes(nodes ...string) {
 
 func (c *scenario) requireNoJobKilled() {
 	time.Sleep(6 * time.Hour)
-	require.Empty(c.t, c.Killed())
+	require.Empty(c.t, c.KilledJobs())
 }
 
 // submitToService submits the session to a service that runs until the test ends.
@@ -104,12 +104,12 @@ func (c *scenario) submitToService() (*job.Service, string) {
 
 func TestBadImageDoesNotTakeTheWholeMachine(t *testing.T) {
 	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
-		c.Load(time.Hour)
+		c.KeepBusy(time.Hour)
 		for _, x := range c.nodes {
-			c.Break(x, fakes.NeverBoots)
+			c.SetBootFault(x, fakes.NeverBoots)
 		}
 		err := c.runSession()
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		requireFailed(t, err, c.outOfServiceNodes()...)
 		require.ElementsMatch(t, c.outOfServiceNodes(), c.Group("failed"))
 		require.Less(t, len(c.outOfServiceNodes()), 20)
@@ -144,7 +144,7 @@ func TestNodesDrainedOnTheNewImageCount(t *testing.T) {
 
 func TestChecksComeBeforeTheResume(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
-		c.Load(time.Minute)
+		c.KeepBusy(time.Minute)
 		var isReachable atomic.Bool
 		c.s.Image = func(_ context.Context, x string) (string, error) {
 			if x == c.nodes[0] {
@@ -169,13 +169,13 @@ func TestChecksComeBeforeTheResume(t *testing.T) {
 // Deleting a session in BOS removes its record; BOS goes on rebooting the nodes.
 func TestBOSSessionDeleted(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
-		c.Load(time.Hour)
+		c.KeepBusy(time.Hour)
 		c.afterFirstStart(18*time.Second, func() {
 			all, _ := c.w.ListBootSessions(context.Background())
 			require.NoError(t, c.w.DeleteBootSession(context.Background(), all[0].Name))
 		})
 		require.NoError(t, c.runSession())
-		require.Equal(t, 1, c.Boots(c.nodes[0]))
+		require.Equal(t, 1, c.BootCount(c.nodes[0]))
 		c.requireNoJobKilled()
 	})
 }
@@ -186,7 +186,7 @@ func TestAbandonedRebootIsWithdrawn(t *testing.T) {
 		c.StallBOS(5 * time.Hour)
 		requireFailed(t, c.runSession(), c.nodes...)
 		require.Empty(t, c.outOfServiceNodes())
-		c.Load(24 * time.Hour)
+		c.KeepBusy(24 * time.Hour)
 		c.requireNoJobKilled()
 	})
 }
@@ -195,13 +195,13 @@ func TestAbandonedRebootIsWithdrawn(t *testing.T) {
 func TestResumedBeforePowerOff(t *testing.T) {
 	for _, delay := range []time.Duration{time.Second, 12 * time.Second} {
 		runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
-			c.Load(time.Hour)
+			c.KeepBusy(time.Hour)
 			c.afterFirstStart(delay, func() { c.resumeNodes(c.nodes[0]) })
 			err := c.runSession()
 			requireFailed(t, err, c.nodes[0])
 			require.ErrorContains(t, err, "may have been killed")
 			c.requireNoJobKilled()
-			require.Zero(t, c.Boots(c.nodes[0]))
+			require.Zero(t, c.BootCount(c.nodes[0]))
 		})
 	}
 }
@@ -210,7 +210,7 @@ func TestRefusedTemplateStopsTheSession(t *testing.T) {
 	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
 		c.BreakTemplate("cos-2.5", "the image is missing")
 		require.ErrorAs(t, c.runSession(), &crus.FieldErrors{})
-		require.Zero(t, c.MostOut())
+		require.Zero(t, c.MaxUnavailable())
 
 		c.BreakTemplate("cos-2.5", "")
 		time.AfterFunc(time.Second, func() { c.BreakTemplate("cos-2.5", "the image is missing") })
@@ -225,7 +225,7 @@ func TestUntouchedNodesStayInService(t *testing.T) {
 		c.CreateGroup("others")
 		c.CreateTemplate("cos-2.5", "others")
 		require.ErrorAs(t, c.runSession(), &crus.FieldErrors{})
-		require.Zero(t, c.MostOut())
+		require.Zero(t, c.MaxUnavailable())
 
 		c.CreateTemplate("cos-2.5", "to-upgrade")
 		time.AfterFunc(time.Second, func() { c.CreateTemplate("cos-2.5", "others") })
@@ -257,7 +257,7 @@ func TestNodeThatWasDownStaysOut(t *testing.T) {
 // With a drain left on it, Slurm's ReturnToService would not bring the node back.
 func TestUntouchedNodeThatWasDownLosesTheDrain(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
-		c.Load(time.Hour)
+		c.KeepBusy(time.Hour)
 		x := c.nodes[0]
 		c.SetDown(x, "ticket 4711")
 		jobs, id := c.submitToService()
@@ -279,7 +279,7 @@ func TestDrainThatNeverHoldsEndsTheWait(t *testing.T) {
 		defer cancel()
 		err := crus.Run(ctx, c.s)
 		requireFailed(t, err, c.nodes...)
-		require.Zero(t, c.Boots(c.nodes[0]))
+		require.Zero(t, c.BootCount(c.nodes[0]))
 	})
 }
 
@@ -324,7 +324,7 @@ func (g exclusiveGroups) Add(ctx context.Context, label string, nodes []string) 
 func TestExclusiveGroups(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.s.Groups = exclusiveGroups{c.s.Groups}
-		c.Break(c.nodes[0], fakes.NotConfigured)
+		c.SetBootFault(c.nodes[0], fakes.NotConfigured)
 		requireFailed(t, c.runSession(), c.nodes[0])
 		requireUpgraded(t, c.Compute, c.nodes[0])
 	})
@@ -333,7 +333,7 @@ func TestExclusiveGroups(t *testing.T) {
 func TestOutageBlamesNoNode(t *testing.T) {
 	for minute := range 10 {
 		runScenario(t, 4, 2, func(t *testing.T, c *scenario) {
-			c.Load(2 * time.Minute)
+			c.KeepBusy(2 * time.Minute)
 			c.s.DrainTimeout, c.s.ReadyTimeout = 5*time.Minute, 5*time.Minute
 			time.AfterFunc(time.Duration(minute)*time.Minute+time.Second, func() { c.KillSlurm(45 * time.Minute) })
 			require.NoError(t, c.runSession(), "minute %d", minute)
@@ -344,14 +344,14 @@ func TestOutageBlamesNoNode(t *testing.T) {
 
 func TestPauseReturnsDrainingNodesToService(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
-		c.Load(time.Hour)
+		c.KeepBusy(time.Hour)
 		jobs, id := c.submitToService()
 		time.Sleep(10 * time.Minute)
 		require.Len(t, c.outOfServiceNodes(), 4)
 		require.NoError(t, jobs.Pause(t.Context(), id, "a deadline"))
 		time.Sleep(3 * time.Hour)
 		require.Empty(t, c.outOfServiceNodes())
-		require.Zero(t, c.BootSessions())
+		require.Zero(t, c.BootSessionCount())
 		require.NoError(t, jobs.Continue(t.Context(), id))
 		status, err := jobs.Wait(t.Context(), id)
 		require.NoError(t, errors.Join(err, status.Err()))
@@ -363,15 +363,15 @@ func TestPauseReturnsDrainingNodesToService(t *testing.T) {
 func TestContinueAfterAHalt(t *testing.T) {
 	runScenario(t, 4, 2, func(t *testing.T, c *scenario) {
 		c.s.MaxFailed = 1
-		c.Break(c.nodes[0], fakes.NotConfigured)
-		c.Run(c.nodes[3], 5*time.Hour)
+		c.SetBootFault(c.nodes[0], fakes.NotConfigured)
+		c.RunJobs(c.nodes[3], 5*time.Hour)
 		jobs, id := c.submitToService()
 		status, err := jobs.Wait(t.Context(), id)
 		require.NoError(t, err)
-		require.Equal(t, lifecycle.Failed, status.State)
+		require.Equal(t, lifecycle.StateFailed, status.State)
 		time.Sleep(time.Minute)
 		require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
-		c.Break(c.nodes[0], "")
+		c.SetBootFault(c.nodes[0], "")
 		c.Drain(c.nodes[3], "ticket 4711")
 		require.NoError(t, jobs.Continue(t.Context(), id))
 		status, err = jobs.Wait(t.Context(), id)
@@ -384,13 +384,13 @@ func TestContinueAfterAHalt(t *testing.T) {
 func TestLimitsOfDrainingAndBooting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 20)
-		c.Load(time.Hour)
+		c.KeepBusy(time.Hour)
 		s := newTestSession(w)
 		s.Spec = crus.Spec{Partition: "batch", Order: crus.AsFree, MaxDraining: 5, UpgradeStepSize: 2,
 			UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
 		s.Groups = nil
 		require.NoError(t, runSession(t, w, s))
-		require.Equal(t, 5+2, c.MostOut())
+		require.Equal(t, 5+2, c.MaxUnavailable())
 		sessions, err := w.ListBootSessions(t.Context())
 		require.NoError(t, err)
 		for _, b := range sessions {

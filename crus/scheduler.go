@@ -105,7 +105,7 @@ func (sc *scheduler) syncWithRollout(s *rollout.State) (isWaiting bool) {
 
 // refreshBusyNodes checks, once per polling interval, which of the waiting nodes run jobs. During an outage the last answer stays in use: the runs of the nodes wait for the outage to end, and report it.
 func (sc *scheduler) refreshBusyNodes(ctx context.Context, s *rollout.State) {
-	if time.Since(sc.readAt) < sc.Poll {
+	if time.Since(sc.readAt) < sc.PollInterval {
 		return
 	}
 	var waiting []string
@@ -139,7 +139,7 @@ func (sc *scheduler) reportPhase(node string, p phase) {
 func (sc *scheduler) drainPollInterval() time.Duration {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	return sc.Poll * time.Duration(min(6, 1+(sc.count[draining]+sc.count[drained])/1000))
+	return sc.PollInterval * time.Duration(min(6, 1+(sc.count[draining]+sc.count[drained])/1000))
 }
 
 // pauseAndStopState returns whether the session is paused, and the reason why it is stopping, if any.

@@ -50,7 +50,7 @@ type Session struct {
 	BootTimeout  time.Duration // for the boot service to finish a node. Default: 2 h
 	ReadyTimeout time.Duration // from then until the node has registered with the workload manager. Default: 30 min
 	Settle       time.Duration // how long a drain or resume must last, because a killed WLM loses recent changes. Default: 7 s
-	Poll         time.Duration // polling interval. Default: [rollout.DefaultPoll]
+	PollInterval time.Duration // polling interval. Default: [rollout.DefaultPollInterval]
 }
 
 // NodesError lists the nodes that failed, in the error of [Run].
@@ -84,7 +84,7 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 		o(&config)
 	}
 	jobs := job.New(config.Journal, Kind(s)).With(opts...)
-	jobs.Poll = s.Poll
+	jobs.PollInterval = s.PollInterval
 	id, err := jobs.Submit(ctx, s.Spec, job.WithID(s.ID))
 	if err != nil {
 		return lifecycle.Wrap(err, op, "")
@@ -236,20 +236,20 @@ func (s Session) buildRollout(nodes []string) *rollout.Rollout {
 	s.BootTimeout = cmp.Or(s.BootTimeout, DefaultBootTimeout)
 	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, DefaultReadyTimeout)
 	s.Settle = cmp.Or(s.Settle, DefaultSettle)
-	s.Poll = cmp.Or(s.Poll, rollout.DefaultPoll)
+	s.PollInterval = cmp.Or(s.PollInterval, rollout.DefaultPollInterval)
 	d := &sessionDriver{
-		Session: s, scheduler: newScheduler(s, nodes), batcher: newBatcher(min(s.Poll/10, maxLinger)),
+		Session: s, scheduler: newScheduler(s, nodes), batcher: newBatcher(min(s.PollInterval/10, maxLinger)),
 		requestID: "crus-" + strings.ToLower(rand.Text()[:12]),
 	}
-	policy := rollout.Policy{Width: s.UpgradeStepSize, Windows: s.Windows, NotBefore: s.NotBefore}
+	policy := rollout.Policy{MaxConcurrent: s.UpgradeStepSize, Windows: s.Windows, NotBefore: s.NotBefore}
 	policy.Budget.Total.Count = s.maxFailed() - 1
 	if s.Order == AsFree {
-		policy.Width += cmp.Or(s.MaxDraining, len(nodes))
+		policy.MaxConcurrent += cmp.Or(s.MaxDraining, len(nodes))
 	} else {
 		policy.Waves.First.Count = s.UpgradeStepSize
 	}
 	return &rollout.Rollout{
-		Hosts: slices.Clone(nodes), Policy: policy, Poll: s.Poll, Admit: d.scheduler.admitNodes,
+		Hosts: slices.Clone(nodes), Policy: policy, PollInterval: s.PollInterval, Admit: d.scheduler.admitNodes,
 		Plan: func(_ context.Context, name string) (*lifecycle.Plan, error) { return d.buildNodePlan(name), nil },
 		Planner: func(_ context.Context, kind string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 			var name string

@@ -60,8 +60,8 @@ func requireUpgraded(t *testing.T, c *fakes.Compute, failed ...string) {
 	t.Helper()
 	require.Equal(t, slices.Sorted(slices.Values(failed)), c.Group("failed"))
 	require.Empty(t, c.Group("upgrading"))
-	require.Empty(t, c.Killed())
-	require.LessOrEqual(t, c.MostOut(), 4)
+	require.Empty(t, c.KilledJobs())
+	require.LessOrEqual(t, c.MaxUnavailable(), 4)
 	for _, x := range c.Nodes() {
 		if state, reason := c.State(x); !slices.Contains(failed, x) {
 			require.Equal(t, "cos-2.5", c.Image(x), x)
@@ -74,8 +74,8 @@ func requireUpgraded(t *testing.T, c *fakes.Compute, failed ...string) {
 func TestDefectsOfTheOriginal(t *testing.T) {
 	for name, test := range map[string]func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string){
 		"01 waits for ever for a job or a boot": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
-			c.Run(nodes[0], 1000*time.Hour)
-			c.Break(nodes[1], fakes.NeverRegisters)
+			c.RunJobs(nodes[0], 1000*time.Hour)
+			c.SetBootFault(nodes[1], fakes.NeverRegisters)
 			s := newTestSession(w)
 			s.DrainTimeout = time.Hour
 			requireFailed(t, runSession(t, w, s), nodes[0], nodes[1])
@@ -87,8 +87,8 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			require.Contains(t, reason, "upgrading-time-out-wlm-waiting")
 		},
 		"02 fails healthy nodes with a broken one": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
-			c.Break(nodes[0], fakes.NeverBoots)
-			c.Break(nodes[1], fakes.NotConfigured)
+			c.SetBootFault(nodes[0], fakes.NeverBoots)
+			c.SetBootFault(nodes[1], fakes.NotConfigured)
 			c.Disable(nodes[5])
 			requireFailed(t, runSession(t, w, newTestSession(w)), nodes[0], nodes[1], nodes[5])
 			requireUpgraded(t, c, nodes[0], nodes[1], nodes[5])
@@ -96,26 +96,26 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			require.Contains(t, reason, "upgrading-boot-session-failed")
 		},
 		"03 goes on however many nodes fail": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
-			c.Break(nodes[0], fakes.NeverBoots)
+			c.SetBootFault(nodes[0], fakes.NeverBoots)
 			s := newTestSession(w)
 			s.MaxFailed = 1
 			err := runSession(t, w, s)
-			require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, nodes[0])
-			require.Equal(t, 1, c.BootSessions(), "the other steps did not begin")
+			require.Equal(t, 1, c.BootSessionCount(), "the other steps did not begin")
 		},
 		"04 a slow node holds its whole step": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
-			c.Run(nodes[0], 3*time.Hour)
+			c.RunJobs(nodes[0], 3*time.Hour)
 			s := newTestSession(w)
 			s.Order = crus.AsFree
 			start := time.Now()
 			require.NoError(t, runSession(t, w, s))
-			require.Empty(t, c.Killed())
-			require.LessOrEqual(t, c.MostOut(), 4+1, "four boot, and one drains")
+			require.Empty(t, c.KilledJobs())
+			require.LessOrEqual(t, c.MaxUnavailable(), 4+1, "four boot, and one drains")
 			require.Less(t, time.Since(start), 3*time.Hour+15*time.Minute, "the others were upgraded meanwhile")
 		},
 		"05 takes a node that never rebooted for upgraded": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
-			c.Break(nodes[2], fakes.IgnoresReboot)
+			c.SetBootFault(nodes[2], fakes.IgnoresReboot)
 			requireFailed(t, runSession(t, w, newTestSession(w)), nodes[2])
 			requireUpgraded(t, c, nodes[2])
 		},
@@ -128,7 +128,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			w.LoseReply(fakes.Match{Op: fakes.BOSStart, Count: 3})
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			requireUpgraded(t, c)
-			require.Equal(t, 3, c.BootSessions())
+			require.Equal(t, 3, c.BootSessionCount())
 		},
 		"08 floods the workload manager": func(t *testing.T, w *fakes.Cluster, _ *fakes.Compute, _ []string) {
 			require.NoError(t, runSession(t, w, newTestSession(w)))
@@ -153,7 +153,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			require.NoError(t, <-second, "it waits for the first")
 			require.NoError(t, <-first)
 			requireUpgraded(t, c)
-			require.Equal(t, 3, c.BootSessions())
+			require.Equal(t, 3, c.BootSessionCount())
 		},
 		"10 drops a message that is part of an earlier one": func(t *testing.T, _ *fakes.Cluster, _ *fakes.Compute, _ []string) {
 			w, _ := newTestCluster(t, 12)
@@ -202,7 +202,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			require.Equal(t, nodes[:1], c.Group("failed"))
 		},
 		"15 does not say which node failed": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
-			c.Break(nodes[5], fakes.NeverBoots)
+			c.SetBootFault(nodes[5], fakes.NeverBoots)
 			require.Contains(t, strings.Join(runToCompletion(t, w, 4).Messages, "\n"), "1 of 4 nodes failed: "+nodes[5])
 		},
 		"16 clears its messages at the end": func(t *testing.T, w *fakes.Cluster, _ *fakes.Compute, _ []string) {
@@ -223,7 +223,7 @@ func TestDefectsOfTheOriginal(t *testing.T) {
 			require.NoError(t, err)
 			require.Equal(t, crus.Ready, got.State)
 			requireUpgraded(t, c)
-			require.Equal(t, 3, c.BootSessions())
+			require.Equal(t, 3, c.BootSessionCount())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -241,7 +241,7 @@ func TestSlurmKilled(t *testing.T) {
 		for change := 1; change <= 4; change++ { // drain, resume, of two steps
 			synctest.Test(t, func(t *testing.T) {
 				w, c := newTestCluster(t, 8)
-				c.Load(time.Second) // a node that is not drained has a job
+				c.KeepBusy(time.Second) // a node that is not drained has a job
 				var told atomic.Int64
 				w.OnCall(nil, func(call fakes.Call) error {
 					if call.Op == fakes.SlurmUpdate {
@@ -253,7 +253,7 @@ func TestSlurmKilled(t *testing.T) {
 				})
 				s := newTestSession(w)
 				if i >= 5 {
-					s.Poll = 200 * time.Millisecond
+					s.PollInterval = 200 * time.Millisecond
 				}
 				require.NoError(t, runSession(t, w, s), "killed %v after change %d", delay, change)
 				time.Sleep(time.Minute)
@@ -269,13 +269,13 @@ func TestLostDrains(t *testing.T) {
 		"of idle nodes, a second after it": func(_ *testing.T, _ *fakes.Cluster, c *fakes.Compute, call fakes.Call) bool {
 			if call.Op == fakes.SlurmUpdate {
 				time.AfterFunc(time.Second, func() { c.KillSlurm(time.Second) })
-				time.AfterFunc(3*time.Second, func() { c.Load(time.Hour) })
+				time.AfterFunc(3*time.Second, func() { c.KeepBusy(time.Hour) })
 			}
 			return call.Op == fakes.SlurmUpdate
 		},
 		"right before the reboot": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, call fakes.Call) bool {
 			if call.Op == fakes.GroupChange {
-				c.Load(time.Hour)
+				c.KeepBusy(time.Hour)
 				require.NoError(t, w.Slurm().Resume(context.Background(), c.Nodes()[:1]))
 				time.Sleep(5 * time.Second)
 				state, _ := c.State(c.Nodes()[0])
@@ -322,7 +322,7 @@ func TestAnswersThatMakeNoSense(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				part := call.By.Step
-				if boots := part == "boot" && c.BootSessions() > 0 && call.Op == fakes.SlurmRead; refused[part] || !boots && (part != "cleanup" || call.Op != op) {
+				if boots := part == "boot" && c.BootSessionCount() > 0 && call.Op == fakes.SlurmRead; refused[part] || !boots && (part != "cleanup" || call.Op != op) {
 					return nil
 				}
 				refused[part] = true
@@ -339,12 +339,12 @@ func TestAnswersThatMakeNoSense(t *testing.T) {
 func TestStoppedWhileJobsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 4)
-		c.Run(c.Nodes()[0], 10*time.Hour)
+		c.RunJobs(c.Nodes()[0], 10*time.Hour)
 		s := newTestSession(w)
 		s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
 		stop, start := make(chan struct{}), time.Now()
 		time.AfterFunc(time.Hour, func() { close(stop) })
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(runSession(t, w, s, lifecycle.WithStop(stop))))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(runSession(t, w, s, lifecycle.WithStop(stop))))
 		require.Less(t, time.Since(start), time.Hour+time.Minute)
 		require.NoError(t, runSession(t, w, s))
 		requireUpgraded(t, c)
@@ -355,12 +355,12 @@ func TestStoppedWhileJobsRun(t *testing.T) {
 func TestFailedNodesAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 8)
-		c.Break(c.Nodes()[1], fakes.NotConfigured)
-		c.Break(c.Nodes()[6], fakes.NeverRegisters)
+		c.SetBootFault(c.Nodes()[1], fakes.NotConfigured)
+		c.SetBootFault(c.Nodes()[6], fakes.NeverRegisters)
 		requireFailed(t, runSession(t, w, newTestSession(w)), c.Nodes()[1], c.Nodes()[6])
 		requireUpgraded(t, c, c.Nodes()[1], c.Nodes()[6])
-		c.Break(c.Nodes()[1], "")
-		c.Break(c.Nodes()[6], "")
+		c.SetBootFault(c.Nodes()[1], "")
+		c.SetBootFault(c.Nodes()[6], "")
 		c.CreateGroup("failed-again")
 		s := newTestSession(w)
 		s.StartingLabel, s.FailedLabel = "failed", "failed-again"
@@ -383,14 +383,14 @@ func TestNodeOfAnotherSession(t *testing.T) {
 		var locked *lifecycle.LockedError
 		require.ErrorAs(t, runSession(t, w, newTestSession(w)), &locked)
 		require.Equal(t, id, locked.Run)
-		require.Zero(t, c.MostOut())
+		require.Zero(t, c.MaxUnavailable())
 	})
 }
 
 // unlistableJournal cannot list its runs.
 type unlistableJournal struct{ lifecycle.Journal }
 
-func (unlistableJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.Head, error) {
+func (unlistableJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	return nil, lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "the disk does not answer")
 }
 
@@ -400,7 +400,7 @@ func TestUnknownSessions(t *testing.T) {
 		w, c := newTestCluster(t, 4)
 		err := crus.Run(t.Context(), newTestSession(w), lifecycle.WithJournal(unlistableJournal{w.Journal()}))
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.Zero(t, c.MostOut())
+		require.Zero(t, c.MaxUnavailable())
 	})
 }
 
@@ -409,7 +409,7 @@ type slowJournal struct {
 	lifecycle.Journal
 }
 
-func (j slowJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (j slowJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	runs, err := j.Journal.Find(ctx, q)
 	time.Sleep(time.Second)
 	return runs, err
@@ -532,7 +532,7 @@ func TestSessions(t *testing.T) {
 		defer stop()
 		w, c := newTestCluster(t, 46)
 		nodes := c.Nodes()
-		c.Break(nodes[5], fakes.NeverBoots)
+		c.SetBootFault(nodes[5], fakes.NeverBoots)
 		c.CreateGroup("other", nodes[0])
 		p := startServerProcess(ctx, w, "p")
 		_, err := p.Create(ctx, crus.Spec{StartingLabel: "none", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 1, UpgradeTemplateID: "none", WorkloadManagerType: "slurm"})
@@ -575,29 +575,29 @@ func TestDelete(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			w, c := newTestCluster(t, 8)
-			c.Load(7 * time.Minute)
+			c.KeepBusy(7 * time.Minute)
 			if minute%3 == 0 { // the first step never begins to boot
 				time.Sleep(8 * time.Minute)
-				c.Load(1000 * time.Hour)
+				c.KeepBusy(1000 * time.Hour)
 				time.Sleep(8 * time.Minute)
 			}
 			p := startServerProcess(ctx, w, "p")
 			made, err := p.Create(ctx, spec)
 			require.NoError(t, err)
 			time.Sleep(time.Duration(minute) * time.Minute)
-			begun := c.BootSessions()
+			begun := c.BootSessionCount()
 			err = p.jobs.Delete(ctx, made.UpgradeID, "not needed")
 			require.NoError(t, err)
 			time.Sleep(time.Hour)
 			_, err = p.Get(ctx, made.UpgradeID)
 			require.ErrorIs(t, err, lifecycle.NotFound, "defect 12: it does not come back")
-			require.LessOrEqual(t, c.BootSessions(), begun+1)
+			require.LessOrEqual(t, c.BootSessionCount(), begun+1)
 			require.Empty(t, c.Group("failed"))
 			require.Empty(t, c.Group("upgrading"))
 			for i, x := range c.Nodes() {
 				state, _ := c.State(x)
 				require.Contains(t, []string{"IDLE", "ALLOCATED"}, state)
-				require.Equal(t, i < 4*c.BootSessions(), c.Image(x) == "cos-2.5", "after %d minutes: %s", minute, x)
+				require.Equal(t, i < 4*c.BootSessionCount(), c.Image(x) == "cos-2.5", "after %d minutes: %s", minute, x)
 			}
 		})
 	}
@@ -619,11 +619,11 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			w, c := newTestCluster(t, 4)
-			c.Load(3 * time.Minute)
+			c.KeepBusy(3 * time.Minute)
 			drained := c.Nodes()[0]
 			c.Drain(drained, "ticket 4711")
 			bad := c.Nodes()[2]
-			c.Break(bad, fakes.NotConfigured)
+			c.SetBootFault(bad, fakes.NotConfigured)
 			p := startServerProcess(ctx, w, "p")
 			made, err := p.Create(ctx, spec)
 			require.NoError(t, err)
@@ -656,9 +656,9 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1], "killed at %d", kill)
 			require.Equal(t, []string{bad}, c.Group("failed"), "killed at %d", kill)
 			require.Empty(t, c.Group("upgrading"))
-			require.Empty(t, c.Killed())
+			require.Empty(t, c.KilledJobs())
 			for _, x := range c.Nodes() {
-				require.Equal(t, 1, c.Boots(x), "killed at %d", kill)
+				require.Equal(t, 1, c.BootCount(x), "killed at %d", kill)
 				state, reason := c.State(x)
 				require.Equal(t, x == bad || x == drained, strings.Contains(state, "+"), "killed at %d: %s", kill, state)
 				require.Equal(t, x == drained, strings.HasPrefix(reason, "ticket 4711"), "killed at %d: %s", kill, reason)

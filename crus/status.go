@@ -54,12 +54,12 @@ func Summarize(j job.Status) Status {
 	if j.Canceled != "" {
 		s.State = Deleting
 	}
-	if j.State == lifecycle.Open {
+	if j.State == lifecycle.StateOpen {
 		return s
 	}
 	s.State, s.Completed = Ready, true
 	switch {
-	case j.State == lifecycle.Done:
+	case j.State == lifecycle.StateDone:
 		if spec.Order != AsFree {
 			s.addMessage("No nodes in step %d: moving to CLEANUP", len(steps))
 		}
@@ -110,9 +110,9 @@ func (s *Status) reportStep(i int, nodes []job.HostStatus) {
 }
 
 func hasStarted(h job.HostStatus) bool { return h.Attempts > 0 }
-func isRunning(h job.HostStatus) bool  { return h.State == job.Running }
-func isDone(h job.HostStatus) bool     { return h.State == job.Done }
-func hasFailed(h job.HostStatus) bool  { return h.State.IsFailure() && h.State != job.Canceled }
+func isRunning(h job.HostStatus) bool  { return h.State == job.HostRunning }
+func isDone(h job.HostStatus) bool     { return h.State == job.HostDone }
+func hasFailed(h job.HostStatus) bool  { return h.State.IsFailure() && h.State != job.HostCanceled }
 
 func hasBegunReboot(h job.HostStatus) bool {
 	return slices.ContainsFunc(h.Steps, func(s lifecycle.StepStatus) bool {

@@ -51,7 +51,7 @@ func (m Member) isHealthyVoter() bool { return m.Healthy && m.Name != "" && !m.L
 // FindMember returns the member of a node: the member with that peer URL, whose name is the node's or still empty.
 //
 // Errors: NotFound when there is no such member; Conflict when the name and the peer URL belong to different members, or several members have one of them.
-func Find(members []Member, name, peer string) (Member, error) {
+func FindMember(members []Member, name, peer string) (Member, error) {
 	const op = "etcd.FindMember"
 	if name == "" || peer == "" {
 		return Member{}, lifecycle.Errorf(lifecycle.Invalid, op, name, "the member's name or peer URL is empty: set both")

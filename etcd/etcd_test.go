@@ -44,13 +44,13 @@ func TestToleranceTable(t *testing.T) {
 		members := newHealthyVoters(n)
 		removed := members[1:]
 		joining := append(removed[:n-1:n-1], etcd.Member{ID: 99, Peer: members[0].Peer})
-		require.Equal(t, want, [3]int{etcd.Tolerance(members), etcd.Tolerance(removed), etcd.Tolerance(joining)}, "%d members", n)
-		now, while := etcd.Forecast(members, members)
+		require.Equal(t, want, [3]int{etcd.FaultTolerance(members), etcd.FaultTolerance(removed), etcd.FaultTolerance(joining)}, "%d members", n)
+		now, while := etcd.ForecastTolerance(members, members)
 		require.Equal(t, want[0], now)
 		for _, tolerance := range while {
 			require.Equal(t, want[2], tolerance)
 		}
-		require.Equal(t, want[2] >= 0, etcd.MayLeave(members, members[0]) == nil, "%d members", n)
+		require.Equal(t, want[2] >= 0, etcd.CheckCanLeave(members, members[0]) == nil, "%d members", n)
 	}
 }
 
@@ -100,12 +100,12 @@ func TestRandomMembers(t *testing.T) {
 			}
 		}
 		if want := bruteForceTolerance(members); want >= 0 {
-			require.Equal(t, want, etcd.Tolerance(members), "%+v", members)
+			require.Equal(t, want, etcd.FaultTolerance(members), "%+v", members)
 		} else {
-			require.Negative(t, etcd.Tolerance(members), "%+v", members)
+			require.Negative(t, etcd.FaultTolerance(members), "%+v", members)
 		}
 		m := members[0]
-		if etcd.MayLeave(members, m) != nil {
+		if etcd.CheckCanLeave(members, m) != nil {
 			continue
 		}
 		allowed++
@@ -120,11 +120,11 @@ func TestRandomMembers(t *testing.T) {
 
 func TestForecastOfMembersThatAreOut(t *testing.T) {
 	members := newHealthyVoters(3)
-	now, while := etcd.Forecast(members[1:], members) // the first has left already
+	now, while := etcd.ForecastTolerance(members[1:], members) // the first has left already
 	require.Equal(t, 0, now)
 	require.Equal(t, []int{0, 0, 0}, while)
 	members[2].Healthy = false
-	now, while = etcd.Forecast(members, members)
+	now, while = etcd.ForecastTolerance(members, members)
 	require.Equal(t, 0, now)
 	require.Equal(t, []int{-1, -1, 0}, while, "the last one is repaired by its own rebuild")
 	require.False(t, members[2].Healthy, "the caller's members stay as they are")
@@ -153,14 +153,14 @@ func TestMayLeaveRefuses(t *testing.T) {
 			if row.change != nil {
 				members = row.change(members)
 			}
-			err := etcd.MayLeave(members, m)
+			err := etcd.CheckCanLeave(members, m)
 			require.ErrorIs(t, err, lifecycle.Precondition)
 			require.ErrorContains(t, err, row.want)
 		})
 	}
 	moved := newHealthyVoters(3)
 	moved[0].Peer = "https://10.252.1.99:2380"
-	require.ErrorIs(t, etcd.MayLeave(moved, newHealthyVoters(3)[0]), lifecycle.Conflict)
+	require.ErrorIs(t, etcd.CheckCanLeave(moved, newHealthyVoters(3)[0]), lifecycle.Conflict)
 }
 
 func TestFind(t *testing.T) {
@@ -179,7 +179,7 @@ func TestFind(t *testing.T) {
 		{"ncn-m001", members[2].Peer, 0, lifecycle.Conflict},            // of two members
 		{"", members[0].Peer, 0, lifecycle.Invalid},
 	} {
-		m, err := etcd.Find(members, row.name, row.peer)
+		m, err := etcd.FindMember(members, row.name, row.peer)
 		require.Equal(t, row.kind, lifecycle.KindOf(err), "%+v: %v", row, err)
 		require.Equal(t, row.want, m.ID)
 	}
@@ -228,7 +228,7 @@ func assertPrepared(t *testing.T, c *memetcd.Cluster, old, joined etcd.Member) {
 	now, err := c.Members(t.Context())
 	require.NoError(t, err)
 	require.Len(t, now, 3)
-	m, err := etcd.Find(now, old.Name, old.Peer)
+	m, err := etcd.FindMember(now, old.Name, old.Peer)
 	require.NoError(t, err)
 	require.Equal(t, joined.ID, m.ID)
 	require.NotEqual(t, old.ID, m.ID)

@@ -49,7 +49,7 @@ func addMember(ctx context.Context, c Cluster, peer string, old uint64, opts []O
 
 // checkQuorumAfterJoin returns an error if adding an unstarted voter would cost the cluster its quorum.
 func checkQuorumAfterJoin(members []Member, peer string) error {
-	if Tolerance(append(members[:len(members):len(members)], Member{Peer: peer})) >= 0 {
+	if FaultTolerance(append(members[:len(members):len(members)], Member{Peer: peer})) >= 0 {
 		return nil
 	}
 	if err := checkAllHealthy(members); err != nil {

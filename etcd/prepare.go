@@ -27,7 +27,7 @@ func Prepare(ctx context.Context, c Cluster, name, peer string, stop func(contex
 func prepareRejoin(ctx context.Context, c Cluster, name, peer string, stop func(context.Context) error, opts []Option) (Member, error) {
 	var m Member
 	err := retryUntilDone(ctx, c, "the members of the etcd cluster", opts, func(_ context.Context, members []Member) (bool, error, error) {
-		found, err := Find(members, name, peer)
+		found, err := FindMember(members, name, peer)
 		if errors.Is(err, lifecycle.NotFound) {
 			err = nil
 		}

@@ -8,9 +8,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Tolerance returns how many more voters may fail before the cluster loses its quorum. Below 0 the quorum is lost.
+// FaultTolerance returns how many more voters may fail before the cluster loses its quorum. Below 0 the quorum is lost.
 // Members that have not started, and those whose health is unknown, count as failed.
-func Tolerance(members []Member) int {
+func FaultTolerance(members []Member) int {
 	voters, up := 0, 0
 	for _, m := range members {
 		if !m.Learner {
@@ -24,11 +24,11 @@ func Tolerance(members []Member) int {
 }
 
 // ForecastTolerance returns the current fault tolerance, and the lowest tolerance while each member of out is rebuilt or rebooted. The forecast assumes that the members go down one at a time, and that each is healthy again before the next. A member of out that has already left counts as a joining member.
-func Forecast(members, out []Member) (now int, while []int) {
-	now = Tolerance(members)
+func ForecastTolerance(members, out []Member) (now int, while []int) {
+	now = FaultTolerance(members)
 	for _, m := range out {
 		rest := withoutMember(members, m)
-		while = append(while, Tolerance(slices.Concat(rest, []Member{{Peer: m.Peer}})))
+		while = append(while, FaultTolerance(slices.Concat(rest, []Member{{Peer: m.Peer}})))
 		members = slices.Concat(rest, []Member{{ID: m.ID, Name: "rebuilt", Peer: m.Peer, Healthy: true}})
 	}
 	return now, while
@@ -37,7 +37,7 @@ func Forecast(members, out []Member) (now int, while []int) {
 // CheckCanLeave returns nil if m can safely leave the cluster for a while. The cluster must keep its quorum until m is back, and every other member must be healthy, started, a voter, and unique.
 //
 // Errors: Precondition, which names the members that must be repaired first; Conflict when the member with m's ID has a different peer URL.
-func MayLeave(members []Member, m Member) error {
+func CheckCanLeave(members []Member, m Member) error {
 	err := checkMembershipAllowsLeave(members, m)
 	if err == nil {
 		err = checkAllHealthy(withoutMember(members, m))

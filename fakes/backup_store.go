@@ -102,7 +102,7 @@ func (f objectStore) Delete(ctx context.Context, key string) error {
 }
 
 // CorruptObjects flips a bit in the middle of every stored object whose key contains part, like a failing disk.
-func (c *Cluster) Corrupt(part string) {
+func (c *Cluster) CorruptObjects(part string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for key, o := range c.objects {

@@ -81,7 +81,7 @@ func (m *Machine) makeOSDs() {
 }
 
 // RunCeph simulates the command `ceph` with args, and returns its output and exit status.
-func (c *Cluster) Ceph(args ...string) (stdout, stderr string, status int) {
+func (c *Cluster) RunCeph(args ...string) (stdout, stderr string, status int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.runDueTimers()
@@ -96,11 +96,11 @@ func (c *Cluster) CephServices() []string {
 }
 
 // FailureTolerance returns how many more masters may fail before etcd loses its quorum, and how many more storage nodes before Ceph falls below its minimum. A negative number means that the quorum or minimum is lost already.
-func (c *Cluster) Tolerance() (masters, storage int) {
+func (c *Cluster) FailureTolerance() (masters, storage int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.etcd != nil {
-		masters = etcd.Tolerance(c.etcd.Peek())
+		masters = etcd.FaultTolerance(c.etcd.Peek())
 	}
 	return masters, 1 - len(c.downStorageNodes())
 }

@@ -31,7 +31,7 @@ func TestCephAnswersAsRecorded(t *testing.T) {
 				command, want = strings.TrimSpace(strings.TrimPrefix(line, "$ ceph ")), ""
 			case strings.HasPrefix(line, "exit "):
 				asked++
-				stdout, stderr, status := w.Ceph(strings.Fields(command)...)
+				stdout, stderr, status := w.RunCeph(strings.Fields(command)...)
 				got := stdout
 				if got != "" && !strings.HasSuffix(got, "\n") {
 					got += "\n"
@@ -54,7 +54,7 @@ func TestCephAnswersAsRecorded(t *testing.T) {
 }
 
 func authorizeCeph(w *fakes.Cluster) error {
-	key, _, _ := w.Ceph("cephadm", "get-pub-key")
+	key, _, _ := w.RunCeph("cephadm", "get-pub-key")
 	for _, m := range w.Machines() {
 		if err := m.WriteFile("/root/.ssh/authorized_keys", fakes.File{Data: []byte(key), Mode: 0o600}); err != nil {
 			return err

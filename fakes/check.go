@@ -13,36 +13,36 @@ import (
 )
 
 // Violation reports that the program under test has broken an invariant. The package documentation lists the invariants.
-type Breach struct {
+type Violation struct {
 	Invariant string // the invariant's ID, such as "I3"
 	Detail    string
 }
 
-func (b Breach) String() string { return b.Invariant + " broken: " + b.Detail }
+func (b Violation) String() string { return b.Invariant + " broken: " + b.Detail }
 
 func (c *Cluster) addViolation(invariant, format string, args ...any) {
-	b := Breach{invariant, fmt.Sprintf(format, args...)}
+	b := Violation{invariant, fmt.Sprintf(format, args...)}
 	if !slices.Contains(c.violations, b) {
 		c.violations = append(c.violations, b)
 	}
 }
 
 // RegisterSecret registers a value that must not appear in any journal record (I13).
-func (c *Cluster) Secret(value string) {
+func (c *Cluster) RegisterSecret(value string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.secrets = append(c.secrets, value)
 }
 
 // RestrictWritesTo sets the nodes that the program may change. A change of any other node violates I10. Without names, no node may be changed. By default, all nodes may be changed.
-func (c *Cluster) Confine(names ...string) {
+func (c *Cluster) RestrictWritesTo(names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.confined, c.confinedTo = true, names
 }
 
 // Check returns the violations so far, without duplicates. The checks that need a run's records use [Cluster.Journal], or the journal of [Cluster.WatchStores].
-func (c *Cluster) Check() []Breach {
+func (c *Cluster) Check() []Violation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.runDueTimers()
@@ -56,7 +56,7 @@ func (c *Cluster) Check() []Breach {
 	}
 	rebuilt := map[string]bool{} // nodes that a run may have removed temporarily from Kubernetes
 	for _, r := range runs {
-		rebuilt[r.Target] = rebuilt[r.Target] || r.State == lifecycle.Open && !r.ReadOnly
+		rebuilt[r.Target] = rebuilt[r.Target] || r.State == lifecycle.StateOpen && !r.ReadOnly
 	}
 	for _, r := range runs {
 		c.checkRunRecords(r)
@@ -68,7 +68,7 @@ func (c *Cluster) Check() []Breach {
 }
 
 // WatchStores sets the journal and the backup store that the checks read. Call WatchStores if other processes change the cluster over the network, because these do not use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10 and I14 are not checked for them. Wipes are identified by their tokens.
-func (c *Cluster) Watch(journal lifecycle.Journal, backups backup.Store) {
+func (c *Cluster) WatchStores(journal lifecycle.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.watchedJournal, c.watchedBackups = journal, backups
@@ -105,8 +105,8 @@ func (c *Cluster) loadRuns(node string) []runRecords {
 // hasResponsibleRun reports whether a run is responsible for the armed node: an open run, a run that needs a human, or a completed wipe.
 func hasResponsibleRun(runs []runRecords, node string) bool {
 	for _, s := range runs {
-		wiped := s.Kind == "ncn.wipe" && s.State == lifecycle.Done // a wipe leaves the node armed, as documented
-		if s.Target == node && !s.ReadOnly && (s.State == lifecycle.Open || s.State == lifecycle.NeedsHuman || wiped) {
+		wiped := s.Kind == "ncn.wipe" && s.State == lifecycle.StateDone // a wipe leaves the node armed, as documented
+		if s.Target == node && !s.ReadOnly && (s.State == lifecycle.StateOpen || s.State == lifecycle.StateNeedsHuman || wiped) {
 			return true
 		}
 	}
@@ -115,15 +115,15 @@ func hasResponsibleRun(runs []runRecords, node string) bool {
 
 func (c *Cluster) checkRunRecords(s runRecords) {
 	for _, step := range s.Steps {
-		if step.Begun && s.State != lifecycle.Open {
+		if step.Begun && s.State != lifecycle.StateOpen {
 			c.addViolation("I14", "run %s ended %s, and its step %s has an intent without a result", s.Run, s.State, step.ID)
 		}
 	}
-	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.Done && m.pendingPower != "" && m.pendingPowerBy.Run == s.Run {
+	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && m.pendingPower != "" && m.pendingPowerBy.Run == s.Run {
 		c.addViolation("I9", "run %s is done, but never verified that %s turned %s", s.Run, s.Target, m.pendingPower)
 	}
 	before, acted := c.generationAtStart[s.Run]
-	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.Done && s.Kind == "ncn.rebuild" && acted && m.generation == before &&
+	if m := c.machines[s.Target]; m != nil && s.State == lifecycle.StateDone && s.Kind == "ncn.rebuild" && acted && m.generation == before &&
 		slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "power-on" }) {
 		c.addViolation("I12", "the rebuild of %s is done, but the node was not reinstalled", s.Target)
 	}

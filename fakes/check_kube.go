@@ -29,7 +29,7 @@ func (c *Cluster) checkUncordon(call *Call, old, changed *kube.Node) {
 // hasRunEnded reports whether the run exists and has ended.
 func (c *Cluster) hasRunEnded(run string) bool {
 	records, err := c.watchedJournal.Records(context.Background(), run)
-	return err == nil && len(records) > 0 && lifecycle.Summarize(records).State != lifecycle.Open
+	return err == nil && len(records) > 0 && lifecycle.Summarize(records).State != lifecycle.StateOpen
 }
 
 // kindOfRun returns the kind of the run's plan, or "" for an unknown run.
@@ -46,7 +46,7 @@ func (c *Cluster) checkPodDeletion(call *Call, it *kubeItem, grace *time.Duratio
 		c.addViolation("I2", "a step of the run for %s ends the pod %s of %s", call.By.Target, p.Ref(), p.Node)
 	}
 	m := c.machines[p.Node]
-	if grace != nil && *grace <= 0 && m != nil && m.power == power.On && !it.ended && !p.Finished() && isStatefulSetPod(p) {
+	if grace != nil && *grace <= 0 && m != nil && m.power == power.On && !it.ended && !p.IsFinished() && isStatefulSetPod(p) {
 		c.addViolation("I9", "the StatefulSet pod %s was force-deleted while its node %s is on: a duplicate pod may start", p.Ref(), p.Node)
 	}
 }
@@ -54,7 +54,7 @@ func (c *Cluster) checkPodDeletion(call *Call, it *kubeItem, grace *time.Duratio
 // checkOrphanedPod checks a pod that is removed because its Node was deleted.
 func (k *kubeState) checkOrphanedPod(it *kubeItem) {
 	p := it.rec.Pod
-	if m := k.c.machines[p.Node]; m != nil && m.kubelet && !it.ended && !p.Finished() && isStatefulSetPod(p) {
+	if m := k.c.machines[p.Node]; m != nil && m.kubelet && !it.ended && !p.IsFinished() && isStatefulSetPod(p) {
 		k.c.addViolation("I9", "the Node %s was deleted while it runs the StatefulSet pod %s: a duplicate pod may start", p.Node, p.Ref())
 	}
 }
@@ -75,7 +75,7 @@ func (c *Cluster) checkBudgetOverride(call *Call, it *kubeItem) {
 // checkAdminCordonKept checks that a completed run has kept an administrator's cordon (I8).
 func (c *Cluster) checkAdminCordonKept(s lifecycle.Status) {
 	by, cordoned := c.kube.cordons[s.Target]
-	if !cordoned || s.State != lifecycle.Done {
+	if !cordoned || s.State != lifecycle.StateDone {
 		return
 	}
 	if n := c.kube.nodes.findItem("", s.Target); n != nil && !n.rec.Node.Unschedulable {

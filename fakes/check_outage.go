@@ -39,8 +39,8 @@ func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
 			rule = args.Drain.Default
 		}
 		owner := p.ControlledBy()
-		stays := p.Mirror() || p.ToleratesCordon || owner != nil && owner.Kind == "DaemonSet" || rule.Action == kube.Skip
-		if !stays && !it.ended && !p.Finished() && args.Force == "" {
+		stays := p.IsMirror() || p.ToleratesCordon || owner != nil && owner.Kind == "DaemonSet" || rule.Action == kube.Skip
+		if !stays && !it.ended && !p.IsFinished() && args.Force == "" {
 			c.addViolation("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
 			return
 		}
@@ -75,7 +75,7 @@ func (m *Machine) checkNotReportedUp() {
 	}
 	s, err := lifecycle.StatusOf(context.Background(), m.c.watchedJournal, m.outage.downBy)
 	returns := slices.ContainsFunc(s.Steps, func(s lifecycle.StepStatus) bool { return s.ID == "wait-healthy" })
-	if err == nil && s.State == lifecycle.Done && returns {
+	if err == nil && s.State == lifecycle.StateDone && returns {
 		m.c.addViolation("I17", "run %s is done, but %s is still down", s.Run, m.node.Name)
 	}
 }
@@ -108,7 +108,7 @@ func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
 			out = append(out, member.Name)
 		}
 	}
-	if votes && len(members) > 1 && etcd.Tolerance(members) < 0 {
+	if votes && len(members) > 1 && etcd.FaultTolerance(members) < 0 {
 		c.addViolation("I1", "the master %s %s, and etcd loses its quorum: %s is out", m.node.Name, what, strings.Join(out, ", "))
 	}
 	if votes && what == "is erased" {

@@ -68,7 +68,7 @@ type Cluster struct {
 	objects            map[string]storedObject
 	faults             []*fault
 	writeCalls         []Call
-	violations         []Breach
+	violations         []Violation
 	timers             []timer                     // in the order in which they are due
 	timerTime          time.Time                   // the due time of the timer that is running
 	outages            map[string]lifecycle.Outage // nodes that are out of service
@@ -184,7 +184,7 @@ func NewCluster(tb TB, layout Layout) *Cluster {
 		for _, b := range c.Check() {
 			tb.Errorf("%s", b)
 		}
-		for _, f := range c.Unfired() {
+		for _, f := range c.UnfiredFaults() {
 			tb.Errorf("no call triggered the injected fault: %s", f)
 		}
 	})
@@ -227,7 +227,7 @@ func (c *Cluster) sortedMachines() []*Machine {
 }
 
 // Misroute redirects connections for the node name to the machine of the node at, like a reused address or a swapped cable. Misroute(name, name) restores the route.
-func (c *Cluster) Route(name, at string) {
+func (c *Cluster) Misroute(name, at string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.routes[name] = at
@@ -301,7 +301,7 @@ func (c *Cluster) Site() *ncn.Site {
 }
 
 // MachineAtAddress returns the machine that answers at the address of the node name, or nil. This is the node's own machine, unless [Cluster.Misroute] has redirected the name.
-func (c *Cluster) Reached(name string) *Machine {
+func (c *Cluster) MachineAtAddress(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.machineAtAddress(name)

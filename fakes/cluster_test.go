@@ -13,7 +13,7 @@ func TestNewClusterReports(t *testing.T) {
 	tb := &fakeTB{}
 	w := fakes.NewCluster(tb, fakes.Layout{Workers: 1})
 	w.Fail(fakes.PowerSet.On("ncn-w001").Times(2), lifecycle.Unavailable)
-	w.Confine()
+	w.RestrictWritesTo()
 	_ = w.Power().SetBoot(t.Context(), power.BMC{Host: w.Machine("ncn-w001").BMC()}, power.Boot{Device: power.PXE})
 	tb.runCleanups()
 	if len(tb.errors) != 2 {

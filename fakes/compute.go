@@ -147,13 +147,15 @@ func (w *Compute) Image(xname string) (image string) {
 }
 
 // BootCount returns how many times the node was booted.
-func (w *Compute) Boots(xname string) (boots int) {
+func (w *Compute) BootCount(xname string) (boots int) {
 	w.withNode(xname, func(n *computeNode) { boots = n.boots / 2 })
 	return boots
 }
 
 // SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured], [NeverRegisters] or [IgnoresReboot]. An empty fault repairs the node.
-func (w *Compute) Break(xname, how string) { w.withNode(xname, func(n *computeNode) { n.fault = how }) }
+func (w *Compute) SetBootFault(xname, how string) {
+	w.withNode(xname, func(n *computeNode) { n.fault = how })
+}
 
 // SetBootTime sets how long a node takes from the boot script until the node is up. Default: [Layout].Boot.
 func (w *Compute) SetBootTime(xname string, d time.Duration) {
@@ -161,7 +163,7 @@ func (w *Compute) SetBootTime(xname string, d time.Duration) {
 }
 
 // Disable marks the node as disabled in HSM, so that BOS leaves it out.
-func (w *Compute) Disable(xname string) { w.Break(xname, disabledInHSM) }
+func (w *Compute) Disable(xname string) { w.SetBootFault(xname, disabledInHSM) }
 
 // PowerOff turns a node off, also during a job.
 func (w *Compute) PowerOff(xname string) {
@@ -195,19 +197,19 @@ func (w *Compute) StallBOS(d time.Duration) {
 }
 
 // BootSessionCount returns the number of sessions in BOS.
-func (w *Compute) BootSessions() (count int) {
+func (w *Compute) BootSessionCount() (count int) {
 	w.withState(func(all *computeState) { count = len(all.sessions) })
 	return count
 }
 
 // KilledJobs returns the IDs of the jobs that a reboot has killed.
-func (w *Compute) Killed() (jobs []string) {
+func (w *Compute) KilledJobs() (jobs []string) {
 	w.withState(func(all *computeState) { jobs = slices.Clone(all.killedJobs) })
 	return jobs
 }
 
 // MaxUnavailable returns the maximum number of nodes that were drained for upgrades at the same time.
-func (w *Compute) MostOut() (most int) {
+func (w *Compute) MaxUnavailable() (most int) {
 	w.withState(func(all *computeState) { most = all.maxUnavailable })
 	return most
 }

@@ -402,7 +402,7 @@ func (f slurmClient) Fail(ctx context.Context, xnames []string, reason string) e
 }
 
 // KeepBusy keeps all available nodes busy with jobs of that length, one after the other. A length of 0 starts no more jobs.
-func (w *Compute) Load(length time.Duration) {
+func (w *Compute) KeepBusy(length time.Duration) {
 	w.withState(func(all *computeState) {
 		all.jobLength = length
 		for _, n := range all.nodes {
@@ -412,7 +412,7 @@ func (w *Compute) Load(length time.Duration) {
 }
 
 // RunJobs starts jobs of these lengths on a free node, one after the other, as long as the node is available.
-func (w *Compute) Run(xname string, lengths ...time.Duration) {
+func (w *Compute) RunJobs(xname string, lengths ...time.Duration) {
 	w.withNode(xname, func(n *computeNode) {
 		n.slurm.queue = lengths
 		n.startNextJob()

@@ -75,7 +75,7 @@ func TestScontrolAsRecorded(t *testing.T) {
 				require.NoError(t, err)
 				d, err := time.ParseDuration(length)
 				require.NoError(t, err)
-				w.Compute().Run(w.Compute().Nodes()[number-1], d)
+				w.Compute().RunJobs(w.Compute().Nodes()[number-1], d)
 			default:
 				want = append(want, normalizeScontrolLine(line))
 			}

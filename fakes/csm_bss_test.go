@@ -231,7 +231,7 @@ func TestStaleReads(t *testing.T) {
 	ctx := t.Context()
 	before := findEntry(t, s, worker)
 	require.NoError(t, c.BSS().Patch(ctx, bss.Patch{Host: worker, Params: "new=1"}))
-	c.Stale(fakes.BSSGet.On("ncn-w001").Times(2))
+	c.ServeStale(fakes.BSSGet.On("ncn-w001").Times(2))
 	e, err := c.BSS().Get(ctx, worker)
 	require.NoError(t, err)
 	require.Equal(t, before.Params, e.Params)
@@ -240,7 +240,7 @@ func TestStaleReads(t *testing.T) {
 
 	_, err = s.Put(ctx, membss.BootParams{Hosts: []string{"x"}, Params: "a=b"})
 	require.NoError(t, err)
-	c.Stale(fakes.BSSGet.On("x"))
+	c.ServeStale(fakes.BSSGet.On("x"))
 	_, err = c.BSS().Get(ctx, "x")
 	require.ErrorIs(t, err, lifecycle.NotFound, "what was not there before the last write")
 }

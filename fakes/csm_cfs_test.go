@@ -105,7 +105,7 @@ func TestConfigurationFaults(t *testing.T) {
 	_, err := w.CFS().Component(t.Context(), w.Machine("ncn-w001").XName())
 	require.ErrorIs(t, err, lifecycle.Denied)
 	w.SetComponent(w.Machine("ncn-w001").XName(), services.Component{Status: services.Configuring})
-	w.Stale(fakes.CFSRead.On("ncn-w001"))
+	w.ServeStale(fakes.CFSRead.On("ncn-w001"))
 	require.Equal(t, configured, getCFSComponent(t, w, "ncn-w001"))
 	require.Equal(t, services.Configuring, getCFSComponent(t, w, "ncn-w001").Status)
 	require.Empty(t, w.Calls(), "to look changes nothing")

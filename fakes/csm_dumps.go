@@ -40,7 +40,7 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 }
 
 // SLSHardware is an entry of the system layout service, SLS (hms-sls, GenericHardware).
-type Hardware struct {
+type SLSHardware struct {
 	Parent          string         `json:"Parent"`
 	XName           string         `json:"Xname"`
 	Type            string         `json:"Type"`
@@ -56,7 +56,7 @@ type Hardware struct {
 // are Invalid: a malformed answer, an entry without an alias, an unknown sub-role, or a duplicate name.
 func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 	const op = "fakes.NodesFromSLS"
-	var answer []Hardware
+	var answer []SLSHardware
 	if err := json.NewDecoder(r).Decode(&answer); err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "want the array that the search for management nodes answers: %w", err)
 	}
@@ -77,7 +77,7 @@ func NodesFromSLS(r io.Reader) ([]lifecycle.Node, error) {
 	return nodes, nil
 }
 
-func nodeFromSLS(h Hardware) (lifecycle.Node, error) {
+func nodeFromSLS(h SLSHardware) (lifecycle.Node, error) {
 	sub, _ := h.ExtraProperties["SubRole"].(string)
 	n := lifecycle.Node{XName: h.XName, BMC: h.Parent, Role: lifecycle.Role(strings.ToLower(sub))}
 	if aliases, _ := h.ExtraProperties["Aliases"].([]any); len(aliases) > 0 {
@@ -93,7 +93,7 @@ func nodeFromSLS(h Hardware) (lifecycle.Node, error) {
 }
 
 // SLSHardwareOf returns the node's entry in SLS, with the NID but without times.
-func (c *Cluster) HardwareOf(n lifecycle.Node) Hardware {
+func (c *Cluster) SLSHardwareOf(n lifecycle.Node) SLSHardware {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	extra := map[string]any{"Aliases": []any{n.Name}, "Role": "Management", "SubRole": membss.SubRole(n.Role)}
@@ -104,7 +104,7 @@ func (c *Cluster) HardwareOf(n lifecycle.Node) Hardware {
 	if i := strings.LastIndexByte(n.XName, 'n'); i > 0 {
 		parent = n.XName[:i]
 	}
-	return Hardware{
+	return SLSHardware{
 		Parent: parent, XName: n.XName, Type: "comptype_node", Class: "River", TypeString: "Node", ExtraProperties: extra,
 	}
 }

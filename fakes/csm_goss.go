@@ -109,14 +109,14 @@ func (c *Cluster) HealTest(node, title string, after time.Duration) {
 }
 
 // CacheTestResults makes a node's goss-servers cache their answers until the next boot, like `goss serve --cache 0s`.
-func (c *Cluster) KeepTests(node string) {
+func (c *Cluster) CacheTestResults(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.goss.forever[node] = true
 }
 
 // RequireSwitchPassword makes the test of the switches fail unless it is run with this password.
-func (c *Cluster) WantSwitchPassword(password lifecycle.Secret) {
+func (c *Cluster) RequireSwitchPassword(password lifecycle.Secret) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.goss.password = password

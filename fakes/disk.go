@@ -66,7 +66,7 @@ func (m *Machine) findDevice(name string) *Device {
 }
 
 // ListDevices returns the device and those on top of it, in lsblk's order, or all devices for "".
-func (m *Machine) List(name string) []Device {
+func (m *Machine) ListDevices(name string) []Device {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.listDevices(name)
@@ -88,7 +88,7 @@ func (m *Machine) listDevices(name string) []Device {
 }
 
 // ProbeSignature returns the signature that `blkid --probe` finds on the device, or "".
-func (m *Machine) Probe(name string) string {
+func (m *Machine) ProbeSignature(name string) string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.probeSignature(name)
@@ -125,7 +125,7 @@ func (d *Device) volumeGroup() string {
 }
 
 // ChangeDisks calls change with the machine's disks, and stores the result. change runs under the cluster's lock, and must not call the cluster.
-func (m *Machine) Disks(change func(disks []*Device) []*Device) {
+func (m *Machine) ChangeDisks(change func(disks []*Device) []*Device) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.disks = change(m.disks)

@@ -97,7 +97,7 @@ func (m *Machine) mountDevice(source, at, kind, options string) error {
 }
 
 // DeactivateVolumeGroup simulates `vgchange --activate n`.
-func (m *Machine) Deactivate(group string) error {
+func (m *Machine) DeactivateVolumeGroup(group string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.deactivateVolumeGroup(group)
@@ -136,7 +136,7 @@ type inactiveVolume struct {
 }
 
 // ActivateVolumeGroup simulates `vgchange --activate y`.
-func (m *Machine) Activate(group string) {
+func (m *Machine) ActivateVolumeGroup(group string) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.activateVolumeGroup(group)
@@ -152,7 +152,7 @@ func (m *Machine) activateVolumeGroup(group string) {
 }
 
 // RemoveVolumeGroup simulates `vgremove --force`. The physical volumes stay, without a group.
-func (m *Machine) RemoveGroup(group string) error {
+func (m *Machine) RemoveVolumeGroup(group string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.removeVolumeGroup(group)

@@ -75,8 +75,8 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 			}
 			anonymous := func(lines []string) string { return uuid.ReplaceAllString(strings.Join(lines, "\n"), "UUID") }
 			require.Empty(t, cmp.Diff(anonymous(want), anonymous(got)))
-			require.Len(t, m.List(""), len(want))
-			for _, d := range m.List("") {
+			require.Len(t, m.ListDevices(""), len(want))
+			for _, d := range m.ListDevices("") {
 				if d.Type == "disk" {
 					require.NotEmpty(t, d.WWN)
 					require.NotEmpty(t, d.Serial)

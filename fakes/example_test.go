@@ -37,7 +37,7 @@ func ExampleNewCluster() {
 // Check names the invariant that a program has broken.
 func ExampleCluster_Check() {
 	w := fakes.New(fakes.Layout{Workers: 1})
-	w.Confine() // no node may be changed
+	w.RestrictWritesTo() // no node may be changed
 	m := w.Machine("ncn-w001")
 	_ = w.Power().Do(context.Background(), power.BMC{Host: m.BMC()}, power.ActionOff)
 	for _, breach := range w.Check() {

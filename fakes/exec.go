@@ -59,7 +59,7 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	}
 	var stdout, stderr bytes.Buffer
 	var hostKey string
-	call := Call{Op: Exec, Host: node.Name, Name: cmd.Name, Writes: !cmd.Reads && isWriteCommand(cmd.Name)}
+	call := Call{Op: Exec, Host: node.Name, Name: cmd.Name, Writes: !cmd.ReadOnly && isWriteCommand(cmd.Name)}
 	err := f.c.runCall(ctx, call, func(call *Call) error {
 		m := f.c.machineAtAddress(node.Name)
 		if m == nil || !m.up {

@@ -67,10 +67,10 @@ func (c *Cluster) LoseReply(m Match) { c.addFault(&fault{Match: m, loseReply: tr
 func (c *Cluster) Ignore(m Match) { c.addFault(&fault{Match: m, ignore: true}) }
 
 // DelayEffect makes matching calls succeed at once, and delays their effect by d.
-func (c *Cluster) Late(m Match, d time.Duration) { c.addFault(&fault{Match: m, late: d}) }
+func (c *Cluster) DelayEffect(m Match, d time.Duration) { c.addFault(&fault{Match: m, late: d}) }
 
 // ServeStale makes matching reads return the state before the last write.
-func (c *Cluster) Stale(m Match) { c.addFault(&fault{Match: m, stale: true}) }
+func (c *Cluster) ServeStale(m Match) { c.addFault(&fault{Match: m, stale: true}) }
 
 // Crash cuts the node's power after the effect of a matching call.
 func (c *Cluster) Crash(m Match) { c.addFault(&fault{Match: m, crash: true}) }
@@ -85,7 +85,7 @@ func (c *Cluster) addFault(f *fault) {
 }
 
 // UnfiredFaults describes the injected faults that have not affected any call.
-func (c *Cluster) Unfired() []string {
+func (c *Cluster) UnfiredFaults() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var names []string
@@ -138,7 +138,7 @@ func (f fault) waitForDelay(ctx context.Context, call Call) error {
 }
 
 // MisreportPower makes matching reads of the power state return the opposite state. m.Op must be [PowerState].
-func (c *Cluster) Lie(m Match) { c.addFault(&fault{Match: m, lie: true}) }
+func (c *Cluster) MisreportPower(m Match) { c.addFault(&fault{Match: m, lie: true}) }
 
 // falsePowerState returns the wrong power state. If a run waits for this state, the checks accept the answer as an observation, because
 // the run cannot detect the lie.

@@ -27,7 +27,7 @@ func reinstallNode(t *testing.T, w *fakes.Cluster, node string) {
 	m := w.Machine(node)
 	before := m.Generation()
 	sendPowerAction(t, w, node, power.ActionOff)
-	m.Disks(func(disks []*fakes.Device) []*fakes.Device {
+	m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 		for _, d := range disks {
 			d.Children, d.Signature = nil, ""
 		}

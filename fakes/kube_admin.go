@@ -203,7 +203,7 @@ func (d Kubernetes) RemovePod(p kube.PodRef) {
 }
 
 // SetFinalizers sets a pod's finalizers, which keep the object after the end of its containers. An empty list lets a deleted pod go.
-func (d Kubernetes) Stuck(p kube.PodRef, finalizers ...string) {
+func (d Kubernetes) SetFinalizers(p kube.PodRef, finalizers ...string) {
 	d.withPod(p, func(k *kubeState, it *kubeItem) {
 		k.setPod(it, func(p *kube.Pod) { p.Finalizers = slices.Clone(finalizers) })
 		if it.ended && len(finalizers) == 0 {
@@ -213,12 +213,12 @@ func (d Kubernetes) Stuck(p kube.PodRef, finalizers ...string) {
 }
 
 // SetPodStopTime sets how long the pod takes to stop after its deletion, up to its grace period. Default: 2 s.
-func (d Kubernetes) Hold(p kube.PodRef, takes time.Duration) {
+func (d Kubernetes) SetPodStopTime(p kube.PodRef, takes time.Duration) {
 	d.withPod(p, func(_ *kubeState, it *kubeItem) { it.stopTime = takes })
 }
 
 // Compact ends all watches, and drops all resource versions so far, like a compaction of etcd.
-func (d Kubernetes) Forget() {
+func (d Kubernetes) Compact() {
 	d.withState(func(k *kubeState) {
 		k.version++
 		k.log, k.oldest = nil, k.version
@@ -236,7 +236,7 @@ func (d Kubernetes) EndWatches() {
 }
 
 // StopAPIServer makes the API server unreachable for a time, and ends all watches with an error.
-func (d Kubernetes) Down(long time.Duration) {
+func (d Kubernetes) StopAPIServer(long time.Duration) {
 	d.withState(func(k *kubeState) {
 		k.downUntil = k.c.now().Add(long)
 		k.watchEpoch++
@@ -245,7 +245,7 @@ func (d Kubernetes) Down(long time.Duration) {
 }
 
 // AllowBudgetOverride permits deletions of the namespace's pods against their disruption budgets. By default, such deletions violate I8.
-func (d Kubernetes) AllowOverride(namespace string) {
+func (d Kubernetes) AllowBudgetOverride(namespace string) {
 	d.withState(func(k *kubeState) { k.overrides[namespace] = true })
 }
 
@@ -258,9 +258,9 @@ func (k *kubeState) nodeOutage(name string) (lifecycle.Outage, bool) {
 	n := it.rec.Node
 	switch {
 	case n.Unschedulable && kube.CordonedBy(*n) == "":
-		return lifecycle.Outage{Host: name, By: cmp.Or(k.cordons[name], "an administrator"), Why: "cordoned"}, true
+		return lifecycle.Outage{Host: name, By: cmp.Or(k.cordons[name], "an administrator"), Reason: "cordoned"}, true
 	case !isReady(n.Conditions):
-		return lifecycle.Outage{Host: name, Why: "NotReady"}, true
+		return lifecycle.Outage{Host: name, Reason: "NotReady"}, true
 	}
 	return lifecycle.Outage{}, false
 }

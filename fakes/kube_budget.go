@@ -91,7 +91,7 @@ const (
 // evictionBlocker returns why the pod's budgets forbid its eviction, or "" (pkg/registry/core/pod/storage/eviction.go).
 func (k *kubeState) evictionBlocker(it *kubeItem) string {
 	p := it.rec.Pod
-	if !p.Deleting.IsZero() || p.Finished() || p.Phase == kube.Pending {
+	if !p.Deleting.IsZero() || p.IsFinished() || p.Phase == kube.Pending {
 		return ""
 	}
 	var found *kube.Budget

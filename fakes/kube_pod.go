@@ -99,7 +99,7 @@ func isReady(conditions []kube.Condition) bool {
 func (k *kubeState) startPod(it *kubeItem) {
 	it.started++
 	start := it.started
-	if !k.hasKubelet(it) || it.rec.Pod.Finished() {
+	if !k.hasKubelet(it) || it.rec.Pod.IsFinished() {
 		return // the kubelet starts them when it is up
 	}
 	if k.instant {
@@ -166,7 +166,7 @@ func (k *kubeState) deletePod(it *kubeItem, grace time.Duration) {
 		k.setPod(it, func(p *kube.Pod) { p.Deleting = k.now() })
 	}
 	switch {
-	case grace <= 0 || p.Node == "" || p.Finished():
+	case grace <= 0 || p.Node == "" || p.IsFinished():
 		k.handlePodStopped(it)
 	case k.hasKubelet(it):
 		k.stopPodAfter(it, min(it.stopTime, grace))

@@ -32,7 +32,7 @@ func TestKubeConforms(t *testing.T) {
 			AddPod:    func(_ context.Context, p kube.Pod) error { d.AddPod(p); return nil },
 			AddBudget: func(_ context.Context, b kube.Budget) error { d.AddBudget(b); return nil },
 			Object:    kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images"},
-			Forget:    d.Forget,
+			Compact:   d.Compact,
 		})
 		require.Empty(t, w.Check())
 	})
@@ -115,7 +115,7 @@ func TestKubeNodes(t *testing.T) {
 		require.Equal(t, "True", nodes[1].Labels["cps-pm-node"])
 		p, ok := findPod(w, "kube-system", "kube-apiserver-ncn-m001")
 		require.True(t, ok)
-		require.True(t, p.Mirror())
+		require.True(t, p.IsMirror())
 	})
 }
 
@@ -333,9 +333,9 @@ func TestKubeDeletion(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		ctx, api := t.Context(), w.Kube()
 		long := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "long"}, Node: "ncn-w001", Grace: 20 * time.Second})
-		d.Hold(long.Ref(), time.Hour)
+		d.SetPodStopTime(long.Ref(), time.Hour)
 		stuck := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "stuck"}, Node: "ncn-w001"})
-		d.Stuck(stuck.Ref(), "example.com/hold")
+		d.SetFinalizers(stuck.Ref(), "example.com/hold")
 		require.NoError(t, api.Evict(ctx, long.Ref(), nil))
 		require.NoError(t, api.Evict(ctx, stuck.Ref(), nil))
 		require.NoError(t, api.Evict(ctx, stuck.Ref(), nil), "it is being deleted already")
@@ -346,7 +346,7 @@ func TestKubeDeletion(t *testing.T) {
 		zero := time.Duration(0)
 		require.NoError(t, api.DeletePod(ctx, stuck.Ref(), &zero))
 		require.Equal(t, []string{"ncn-w001 ending"}, podPlacements(w, "stuck"), "a finalizer holds it whatever the grace")
-		d.Stuck(stuck.Ref())
+		d.SetFinalizers(stuck.Ref())
 		require.Empty(t, podPlacements(w, "stuck"))
 
 		off := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "off"}, Node: "ncn-w002"})
@@ -474,7 +474,7 @@ func TestKubeAPIServerGoes(t *testing.T) {
 			return ended
 		}
 		ended := watch()
-		d.Down(time.Minute)
+		d.StopAPIServer(time.Minute)
 		require.ErrorIs(t, <-ended, lifecycle.Unavailable)
 		_, err := w.Kube().Nodes(t.Context())
 		require.ErrorIs(t, err, lifecycle.Unavailable)
@@ -495,7 +495,7 @@ func TestKubeStaleReads(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
 		d.RemovePod(podRef("default", "a"))
-		w.Stale(fakes.KubeRead.Command("pods"))
+		w.ServeStale(fakes.KubeRead.Command("pods"))
 		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "default"})
 		require.NoError(t, err)
 		require.Len(t, list.Pods, 1, "the answer is from before the removal")
@@ -504,7 +504,7 @@ func TestKubeStaleReads(t *testing.T) {
 		require.Empty(t, list.Pods)
 		d.Cordon("ncn-w002", "ops")
 		d.Uncordon("ncn-w002")
-		w.Stale(fakes.KubeRead.On("ncn-w002"))
+		w.ServeStale(fakes.KubeRead.On("ncn-w002"))
 		require.NotEmpty(t, getNode(t, w, "ncn-w002").Taints, "the taint went last")
 	})
 }
@@ -568,7 +568,7 @@ func TestKubeJudges(t *testing.T) {
 		"deleted past a budget, by a rule": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
 			d.AddBudget(kube.Budget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
-			d.AllowOverride("default")
+			d.AllowBudgetOverride("default")
 			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
 		}, ""},
 		"a twin": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
@@ -594,7 +594,7 @@ func TestKubeJudges(t *testing.T) {
 			require.NoError(t, err)
 		}, "I2"},
 		"a node that nobody named": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
-			w.Confine("ncn-w002")
+			w.RestrictWritesTo("ncn-w002")
 			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
 			require.NoError(t, err)
 		}, "I10"},
@@ -622,20 +622,20 @@ func TestKubeJudges(t *testing.T) {
 
 func TestKubeOut(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 5}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
-		w.TakeOut("ops", "a broken switch", "ncn-w001")
+		w.TakeOutOfService("ops", "a broken switch", "ncn-w001")
 		d.Cordon("ncn-w002", "noc")
 		d.ChangeNode("ncn-w003", func(n *kube.Node) { n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, "run 1" })
 		d.ChangeNode("ncn-w004", func(n *kube.Node) { n.Conditions[0].Status = "False" })
 		setPower(t, w, "ncn-w005", power.ActionOff)
 		time.Sleep(5 * time.Second)
-		out, err := w.Out(t.Context())
+		out, err := w.UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		require.Empty(t, cmp.Diff([]lifecycle.Outage{
-			{Host: "ncn-w001", By: "ops", Why: "a broken switch"}, {Host: "ncn-w002", By: "noc", Why: "cordoned"},
-			{Host: "ncn-w004", Why: "NotReady"}, {Host: "ncn-w005", Why: "it does not answer"},
+			{Host: "ncn-w001", By: "ops", Reason: "a broken switch"}, {Host: "ncn-w002", By: "noc", Reason: "cordoned"},
+			{Host: "ncn-w004", Reason: "NotReady"}, {Host: "ncn-w005", Reason: "it does not answer"},
 		}, out))
 		require.True(t, getNode(t, w, "ncn-w001").Unschedulable)
-		w.Return("ncn-w001")
+		w.ReturnToService("ncn-w001")
 		require.False(t, getNode(t, w, "ncn-w001").Unschedulable)
 	})
 }

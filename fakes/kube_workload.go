@@ -22,7 +22,7 @@ type Workload struct {
 	EmptyDirs       []string
 	Containers      []kube.Container // nil means one with the workload's name
 	Grace           time.Duration    // of the pods; 0 means 30 s
-	Takes           time.Duration    // how long a pod takes to stop; 0 means 2 s
+	StopTime        time.Duration    // how long a pod takes to stop; 0 means 2 s
 	On              []string         // the nodes of the first pods; the scheduler assigns the others
 	ToleratesCordon bool             // of the pods; always true for a DaemonSet
 }
@@ -130,7 +130,7 @@ func (s *kubeWorkload) createMissingPods() {
 	default: // a pod that is being deleted is replaced at once
 		alive := 0
 		for _, it := range s.pods {
-			if p := it.rec.Pod; p.Deleting.IsZero() && !p.Finished() {
+			if p := it.rec.Pod; p.Deleting.IsZero() && !p.IsFinished() {
 				alive++
 			}
 		}
@@ -165,7 +165,7 @@ func (s *kubeWorkload) createPod(name, node string) *kubeItem {
 		p.Owners = []kube.Owner{{APIVersion: "v1", Kind: "Node", Name: node, UID: n.UID, Controller: true}}
 		p.Annotations = map[string]string{"kubernetes.io/config.mirror": s.k.nextPodSuffix(), "kubernetes.io/config.source": "file"}
 	}
-	return s.k.addPod(p, s, s.Takes)
+	return s.k.addPod(p, s, s.StopTime)
 }
 
 // nextPodSuffix returns a unique suffix for a pod's name.

@@ -55,7 +55,7 @@ type Machine struct {
 	neededKeys             string // of encryption: those that the master had before its reinstallation
 	loadedKeys             string // those that its API server has loaded
 
-	hardware *Outside // real hardware that replaces this machine, or nil
+	hardware *RealHardware // real hardware that replaces this machine, or nil
 
 	pendingPower   power.State         // target state of a power command, until a client reads this state
 	pendingPowerBy lifecycle.Execution // the step of that command

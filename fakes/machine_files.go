@@ -285,7 +285,7 @@ func (m *Machine) Append(name string, data []byte) error {
 }
 
 // PutFile writes f as name, including its time, and creates missing parent directories, like an archiver. PutFile replaces symbolic links without following them, and does not replace a directory by a file. The caller must not change f.Data afterwards.
-func (m *Machine) Put(name string, f File) error {
+func (m *Machine) PutFile(name string, f File) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	name = path.Clean(name)

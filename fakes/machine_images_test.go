@@ -69,7 +69,7 @@ func TestContainerImages(t *testing.T) {
 // TestImagesForOthers: the run for one node may give images to the others, and nothing else.
 func TestContainerImagesForOthers(t *testing.T) {
 	w := fakes.New(fastLayout)
-	w.Confine("ncn-w001")
+	w.RestrictWritesTo("ncn-w001")
 	_, err := runImagePull(t, w, "ncn-w002", "busybox")
 	require.NoError(t, err)
 	require.Empty(t, w.Check())

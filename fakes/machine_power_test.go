@@ -16,12 +16,12 @@ func TestPowerConforms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Workers: 1})
 		powertest.Run(t, powertest.Harness{
-			Controller: w.Power(),
-			BMC:        power.BMC{Name: w.Machine("ncn-w001").BMC(), Host: w.Machine("ncn-w001").BMC()},
-			UUID:       w.Machine("ncn-w001").UUID(),
-			Silent:     power.BMC{Name: "x9", Host: "10.0.0.9"},
-			Wait:       time.Minute,
-			Poll:       time.Second,
+			Controller:     w.Power(),
+			BMC:            power.BMC{Name: w.Machine("ncn-w001").BMC(), Host: w.Machine("ncn-w001").BMC()},
+			UUID:           w.Machine("ncn-w001").UUID(),
+			UnreachableBMC: power.BMC{Name: "x9", Host: "10.0.0.9"},
+			Wait:           time.Minute,
+			Poll:           time.Second,
 		})
 	})
 }

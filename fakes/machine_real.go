@@ -9,20 +9,20 @@ import (
 )
 
 // RealHardware gives access to a virtual machine, or to a node of a hardware lab.
-type Outside struct {
+type RealHardware struct {
 	Exec  lifecycle.Runner // runs commands on the hardware
 	Power power.Controller // the hardware's BMC
 }
 
 // ConnectHardware replaces the simulated machine by real hardware. [Cluster.Exec] and [Cluster.Power] then use the hardware, and the simulated files, disks and firmware are no longer used. The inventory, boot parameters, Kubernetes and other services stay simulated, and so do the machine's etcd member and OSDs, which run while the hardware is up. Report the state of the hardware with [Machine.ReportUp] and [Machine.ReportDown]. The faults Fail, Slow, Hang, LoseReply and Ignore apply to calls to the hardware. Call ConnectHardware before any other call.
-func (m *Machine) Connect(o Outside) {
+func (m *Machine) ConnectHardware(o RealHardware) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.hardware = &o
 }
 
 // ReportUp records that the hardware has booted with the kernel command line params, and that cloud-init has finished. installed tells whether this boot installed the operating system.
-func (m *Machine) CameUp(bootID, params string, installed bool) {
+func (m *Machine) ReportUp(bootID, params string, installed bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.runDueTimers()
@@ -51,7 +51,7 @@ func (m *Machine) CameUp(bootID, params string, installed bool) {
 }
 
 // ReportDown records that the hardware's operating system has stopped.
-func (m *Machine) WentDown() {
+func (m *Machine) ReportDown() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.runDueTimers()

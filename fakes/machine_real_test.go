@@ -20,7 +20,7 @@ func TestRebootOfConnectedHardware(t *testing.T) {
 		hardware := outside.Machine(name)
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		node := w.Machine(name)
-		node.Connect(fakes.Outside{Exec: outside.Exec(), Power: outside.Power()})
+		node.ConnectHardware(fakes.RealHardware{Exec: outside.Exec(), Power: outside.Power()})
 		w.LoseReply(fakes.PowerSet.On(name))
 
 		old := hardware.BootID()
@@ -33,7 +33,7 @@ func TestRebootOfConnectedHardware(t *testing.T) {
 				return nil
 			})
 			cmdline, _ := hardware.ReadFile("/proc/cmdline")
-			node.CameUp(hardware.BootID(), string(cmdline), false)
+			node.ReportUp(hardware.BootID(), string(cmdline), false)
 		}()
 		require.NoError(t, ncn.Reboot(t.Context(), w.Site().Host(name)))
 		require.NotEqual(t, old, hardware.BootID())

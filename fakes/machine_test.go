@@ -30,14 +30,14 @@ func TestReplacedDisksAreBlankAndOSDsStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Storage: 3})
 		m := w.Machine("ncn-s002")
-		system, osd := *m.Device("/dev/sde"), m.List("/dev/sdg")
+		system, osd := *m.Device("/dev/sde"), m.ListDevices("/dev/sdg")
 		require.ErrorIs(t, m.ReplaceDisks(), lifecycle.Precondition)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: m.BMC()}))
 		require.NoError(t, m.ReplaceDisks())
 
 		require.NotEqual(t, system.WWN, m.Device("/dev/sde").WWN)
-		require.Empty(t, m.Probe("/dev/sde"))
-		require.Equal(t, osd, m.List("/dev/sdg"))
+		require.Empty(t, m.ProbeSignature("/dev/sde"))
+		require.Equal(t, osd, m.ListDevices("/dev/sdg"))
 		_, err := m.ReadFile("/root/.ssh/id_rsa")
 		require.ErrorIs(t, err, fs.ErrNotExist)
 	})

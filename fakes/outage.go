@@ -8,18 +8,18 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// TakeOutOfService cordons nodes on behalf of the administrator by, and makes [Cluster.Out] list them with the reason why. Nothing else changes on the nodes.
-func (c *Cluster) TakeOut(by, why string, names ...string) {
+// TakeOutOfService cordons nodes on behalf of the administrator by, and makes [Cluster.UnavailableNodes] list them with the reason why. Nothing else changes on the nodes.
+func (c *Cluster) TakeOutOfService(by, why string, names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, name := range names {
-		c.outages[name] = lifecycle.Outage{Host: name, By: by, Why: why}
+		c.outages[name] = lifecycle.Outage{Host: name, By: by, Reason: why}
 		c.kube.cordonAsAdmin(name, by)
 	}
 }
 
 // ReturnToService undoes [Cluster.TakeOutOfService].
-func (c *Cluster) Return(names ...string) {
+func (c *Cluster) ReturnToService(names ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, name := range names {
@@ -28,8 +28,8 @@ func (c *Cluster) Return(names ...string) {
 	}
 }
 
-// Out returns the nodes that are out of service, for [rollout.Rollout]. These are the nodes of [Cluster.TakeOutOfService], machines that do not answer, and Kubernetes nodes that are not ready or were cordoned outside a run.
-func (c *Cluster) Out(ctx context.Context) ([]lifecycle.Outage, error) {
+// UnavailableNodes returns the nodes that are out of service, for [rollout.Rollout]. These are the nodes of [Cluster.TakeOutOfService], machines that do not answer, and Kubernetes nodes that are not ready or were cordoned outside a run.
+func (c *Cluster) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	var all []lifecycle.Outage
 	err := c.runCall(ctx, Call{Op: OutRead}, func(*Call) error {
 		for _, o := range c.outages {
@@ -40,7 +40,7 @@ func (c *Cluster) Out(ctx context.Context) ([]lifecycle.Outage, error) {
 			switch _, taken := c.outages[m.node.Name]; {
 			case taken:
 			case !m.up && o.By == "":
-				all = append(all, lifecycle.Outage{Host: m.node.Name, Why: "it does not answer"})
+				all = append(all, lifecycle.Outage{Host: m.node.Name, Reason: "it does not answer"})
 			case isOut:
 				all = append(all, o)
 			}

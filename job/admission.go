@@ -28,7 +28,7 @@ func claimsOfNewJob(r *rollout.Rollout) claimSet {
 		return claimSet{id: r.ID}
 	}
 	d := claimSet{id: r.ID, claims: r.Job.Claims, start: r.Policy.NotBefore}
-	if !r.Job.IgnoresRuns {
+	if !r.Job.IgnoresOpenRuns {
 		d.hosts = r.Hosts
 	}
 	return d
@@ -43,7 +43,7 @@ func remainingClaims(s rollout.Status) claimSet {
 	released := map[string]bool{}
 	for _, h := range s.Hosts.Hosts {
 		isSetAside := h.Started.IsZero() && (h.Held != "" || s.Hosts.Canceled != "")
-		if released[h.Host] = h.Outcome != "" || isSetAside; !released[h.Host] && !s.Job.IgnoresRuns {
+		if released[h.Host] = h.Outcome != "" || isSetAside; !released[h.Host] && !s.Job.IgnoresOpenRuns {
 			d.hosts = append(d.hosts, h.Host)
 		}
 	}
@@ -54,7 +54,7 @@ func remainingClaims(s rollout.Status) claimSet {
 // openWork is the open jobs and runs of a journal at one moment.
 type openWork struct {
 	jobs    []rollout.Status
-	runs    []lifecycle.Head
+	runs    []lifecycle.RunSummary
 	readErr error // set if a job cannot be read: its claims are unknown, and its driver may still be running
 }
 
@@ -70,7 +70,7 @@ func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
 			continue
 		}
 		switch s, err := rollout.Load(ctx, j, head.Run); {
-		case err == nil && s.State == lifecycle.Open:
+		case err == nil && s.State == lifecycle.StateOpen:
 			w.jobs = append(w.jobs, s)
 		case ctx.Err() != nil || lifecycle.KindOf(err).Temporary():
 			return w, cmp.Or(err, ctx.Err())

@@ -94,7 +94,7 @@ func TestConcurrentRequestsAdmitOneJob(t *testing.T) {
 		all, err := s.startClient(t).List(t.Context(), job.Filter{})
 		require.NoError(t, err)
 		require.Len(t, all, 1)
-		require.Equal(t, lifecycle.Open, all[0].State)
+		require.Equal(t, lifecycle.StateOpen, all[0].State)
 	})
 }
 
@@ -105,7 +105,7 @@ func TestSingleRunsAndJobsExcludeEachOther(t *testing.T) {
 			id := s.startClient(t).mustSubmit(t, newFlashSpec("w1"))
 			err := job.RunPlan(t.Context(), s.newPlan("w1"), lifecycle.WithJournal(s.store))
 			requireLockedBy(t, id, err)
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 			require.Empty(t, s.flashed)
 		})
 	})
@@ -144,7 +144,7 @@ func TestControlsThatTakeHostsUpAreAdmitted(t *testing.T) {
 		requireLockedBy(t, rival, p.Continue(ctx, held))
 		_, err := p.Resubmit(ctx, failed)
 		requireLockedBy(t, rival, err)
-		require.Equal(t, []job.HostState{job.Failed}, hostStates(p.waitForJob(t, failed)), "a refusal changes nothing")
+		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(p.waitForJob(t, failed)), "a refusal changes nothing")
 	})
 }
 

@@ -62,7 +62,7 @@ func TestResumedSingleRunIsAdmittedAgain(t *testing.T) {
 		interrupted, cancel := context.WithCancel(ctx)
 		defer cancel()
 		err := job.RunPlan(interrupted, s.newPlan("a"), lifecycle.WithJournal(s.store), lifecycle.WithObserver(func(lifecycle.Event) { cancel() }))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		id := p.mustSubmit(t, flashSpec{Hosts: []string{"a"}, Start: time.Now().Add(time.Minute)}, job.WithID("job"))
 		time.Sleep(time.Hour)
 		requireLockedBy(t, id, p.Drive(ctx, "single-run"))
@@ -100,7 +100,7 @@ func (j *faultyJournal) Append(ctx context.Context, l lifecycle.Lease, r lifecyc
 	return j.Journal.Append(ctx, l, r)
 }
 
-func (j *faultyJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (j *faultyJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	if j.find != nil {
 		return nil, j.find
 	}
@@ -151,7 +151,7 @@ func TestRefusedContinueChangesNothing(t *testing.T) {
 		p.mustSubmit(t, newFlashSpec("b"))
 		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Conflict)
 		status, _ := p.Get(ctx, id)
-		require.NotEqual(t, lifecycle.Open, status.State)
+		require.NotEqual(t, lifecycle.StateOpen, status.State)
 	})
 }
 
@@ -251,7 +251,7 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 			all, err := j.Find(ctx, lifecycle.Query{})
 			require.NoError(t, err)
 			for _, q := range []lifecycle.Query{{Open: true}, {Target: "a"}, {Kind: "job/"}, {Kind: "flash.host"}} {
-				var want []lifecycle.Head
+				var want []lifecycle.RunSummary
 				for _, h := range all {
 					if q.Matches(h) {
 						want = append(want, h)

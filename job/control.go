@@ -85,12 +85,12 @@ func (s *Service) cancelJob(ctx context.Context, id, reason string) error {
 		return err
 	case !status.isSingleRun:
 		return s.newControl(id).Cancel(ctx, reason)
-	case status.State != lifecycle.Open:
+	case status.State != lifecycle.StateOpen:
 		return lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State)
 	}
 	c := s.runConfig()
 	return s.journal.Signal(ctx, id, lifecycle.Request{
-		Action: lifecycle.ActionCancel, Actor: c.Actor, Because: reason, Time: c.Now().UTC(),
+		Action: lifecycle.ActionCancel, Actor: c.Actor, Reason: reason, Time: c.Now().UTC(),
 	})
 }
 
@@ -117,7 +117,7 @@ func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
 // Errors: Precondition (the job is open or done), Conflict (see Admission), NotFound.
 func (s *Service) Retry(ctx context.Context, id string) error {
 	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
-		if old.State == lifecycle.Open || old.State == lifecycle.Done {
+		if old.State == lifecycle.StateOpen || old.State == lifecycle.StateDone {
 			return nil, lifecycle.Precondition.Errorf("job %s is %s, so there is nothing to retry", id, old.State)
 		}
 		return nil, nil
@@ -135,9 +135,9 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 			return nil, err
 		case req.kind != old.Job.Kind:
 			return nil, lifecycle.Invalid.Errorf("job %s is of the kind %q, not %q", id, old.Job.Kind, req.kind)
-		case old.State == lifecycle.Open:
+		case old.State == lifecycle.StateOpen:
 			return nil, lifecycle.Conflict.Errorf("job %s has not ended; wait for its end, or cancel it", id)
-		case old.State == lifecycle.Done:
+		case old.State == lifecycle.StateDone:
 			return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
 		}
 		r, err := s.resolveRequest(ctx, req)
@@ -182,17 +182,17 @@ func (s *Service) continueJob(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if status.isSingleRun && status.State != lifecycle.Open {
+	if status.isSingleRun && status.State != lifecycle.StateOpen {
 		return lifecycle.Precondition.Errorf("run %s has ended %s; request the operation again", id, status.State)
 	}
 	var held []string
 	for _, h := range status.Hosts {
-		if h.State == Held {
+		if h.State == HostHeld {
 			held = append(held, h.Name)
 		}
 	}
 	err = s.admitHosts(ctx, id, held...) // before anything is written
-	if err == nil && status.State != lifecycle.Open {
+	if err == nil && status.State != lifecycle.StateOpen {
 		err = s.Retry(ctx, id)
 	}
 	for _, host := range held {

@@ -23,13 +23,13 @@ func (s *Service) driveJobOrRun(ctx context.Context, id string) error {
 		err = s.driveSingleRun(ctx, id)
 	case err != nil:
 		return err
-	case j.State == lifecycle.Open:
+	case j.State == lifecycle.StateOpen:
 		err = s.driveJob(ctx, j)
 	default:
 		return endedJobError(statusFromRollout(j))
 	}
 	if errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == "" { // another driver may have ended it
-		if status, unread := s.getStatus(ctx, id); unread == nil && status.State != lifecycle.Open {
+		if status, unread := s.getStatus(ctx, id); unread == nil && status.State != lifecycle.StateOpen {
 			return endedJobError(status)
 		}
 	}
@@ -38,7 +38,7 @@ func (s *Service) driveJobOrRun(ctx context.Context, id string) error {
 
 // endedJobError returns the result of Drive for a job that has ended.
 func endedJobError(s Status) error {
-	if s.State == lifecycle.Done {
+	if s.State == lifecycle.StateDone {
 		return nil
 	}
 	cause := &lifecycle.StateError{Run: s.ID, State: s.State, Err: errors.New(s.Message)}
@@ -70,7 +70,7 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 		return err
 	}
 	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil { // else a server would write a record at each poll
-		return lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{Run: j.Run, State: lifecycle.Open, Err: err})
+		return lifecycle.KindOf(err).Errorf("%w", &lifecycle.StateError{Run: j.Run, State: lifecycle.StateOpen, Err: err})
 	}
 	if kind, _ := s.findKind(j.Job.Kind); kind.journal != nil {
 		if _, err := kind.journal.Records(ctx, j.Run); errors.Is(err, lifecycle.NotFound) {
@@ -104,14 +104,14 @@ func (s *Service) restoreRollout(j rollout.Status) (*rollout.Rollout, error) {
 func (s *Service) rolloutToCancel(ctx context.Context, j rollout.Status, cause error) (*rollout.Rollout, error) {
 	var unfinished []string
 	for _, h := range statusFromRollout(j).Hosts {
-		if h.State != Running {
+		if h.State != HostRunning {
 			continue
 		}
 		run, err := lifecycle.StatusOf(ctx, s.journal, h.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return nil, err
 		}
-		if err == nil && run.State == lifecycle.Open {
+		if err == nil && run.State == lifecycle.StateOpen {
 			unfinished = append(unfinished, h.Name)
 		}
 	}
@@ -120,5 +120,5 @@ func (s *Service) rolloutToCancel(ctx context.Context, j rollout.Status, cause e
 			"start a program that drives jobs of the kind %q: %w", j.Run, strings.Join(unfinished, ", "), j.Job.Kind, cause)
 	}
 	refuse := func(context.Context, string) (*lifecycle.Plan, error) { return nil, cause }
-	return &rollout.Rollout{ID: j.Run, Plan: refuse, Poll: s.Poll}, nil
+	return &rollout.Rollout{ID: j.Run, Plan: refuse, PollInterval: s.PollInterval}, nil
 }

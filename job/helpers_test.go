@@ -106,8 +106,8 @@ func (s *testSite) jobDefinition() job.Definition[flashSpec, struct{}] {
 		},
 		Rollout: func(_ string, spec flashSpec, _ struct{}) (*rollout.Rollout, error) {
 			return &rollout.Rollout{
-				Hosts: spec.Hosts, ReadOnly: spec.ReadOnly, Planner: s.restorePlan, Out: s.out,
-				Policy: rollout.Policy{Width: 2, Stagger: time.Second, NotBefore: spec.Start},
+				Hosts: spec.Hosts, ReadOnly: spec.ReadOnly, Planner: s.restorePlan, Unavailable: s.out,
+				Policy: rollout.Policy{MaxConcurrent: 2, Stagger: time.Second, NotBefore: spec.Start},
 				Plan: func(_ context.Context, host string) (p *lifecycle.Plan, err error) {
 					s.withLock(func() {
 						if p = s.newPlan(host); s.unplanned {
@@ -203,7 +203,7 @@ func (j *hookedJournal) Records(ctx context.Context, id string) ([]lifecycle.Rec
 	return j.Journal.Records(ctx, id)
 }
 
-func (j *hookedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (j *hookedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	defer callOnce(&j.afterFind)
 	return j.Journal.Find(ctx, q)
 }

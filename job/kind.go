@@ -41,7 +41,7 @@ type Definition[S Spec, F any] struct {
 	// submit and to drive the kind's jobs, as [lifecycle.Invalid]. Optional.
 	Journal lifecycle.Journal
 	// IgnoresOpenRuns reports whether to admit the job even if one of its unclaimed hosts has an open run. The job's plans then need a [lifecycle.Plan].Lock. Default: false.
-	IgnoresRuns func(spec S) bool
+	IgnoresOpenRuns func(spec S) bool
 }
 
 // Kind is a type of job that a [Service] can run. Create a Kind with [Define], and pass it to [New].
@@ -132,7 +132,7 @@ func (d Definition[S, F]) buildRollout(id string, j rollout.Job) (*rollout.Rollo
 	default:
 		j.Claims = r.Hosts
 	}
-	j.IgnoresRuns = d.IgnoresRuns != nil && d.IgnoresRuns(spec)
+	j.IgnoresOpenRuns = d.IgnoresOpenRuns != nil && d.IgnoresOpenRuns(spec)
 	r.ID, r.Job = id, j
 	return r, nil
 }

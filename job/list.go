@@ -26,7 +26,7 @@ func (f Filter) matchesJob(s Status) bool {
 		}
 	}
 	return (f.Kind == "" || s.Kind == f.Kind || s.isSingleRun && strings.HasPrefix(s.Kind, f.Kind+".")) &&
-		(!f.Open || s.State == lifecycle.Open) &&
+		(!f.Open || s.State == lifecycle.StateOpen) &&
 		(f.Host == "" || slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.Name == f.Host }))
 }
 
@@ -53,7 +53,7 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 
 // setDrivers sets the Driver of open jobs.
 func (s *Service) setDrivers(ctx context.Context, jobs []Status) error {
-	if !slices.ContainsFunc(jobs, func(j Status) bool { return j.State == lifecycle.Open }) {
+	if !slices.ContainsFunc(jobs, func(j Status) bool { return j.State == lifecycle.StateOpen }) {
 		return nil
 	}
 	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
@@ -62,7 +62,7 @@ func (s *Service) setDrivers(ctx context.Context, jobs []Status) error {
 		owners[h.Run] = h.Owner
 	}
 	for i := range jobs {
-		if jobs[i].State == lifecycle.Open {
+		if jobs[i].State == lifecycle.StateOpen {
 			jobs[i].Driver = owners[jobs[i].ID]
 		}
 	}
@@ -102,7 +102,7 @@ func (l *jobLister) addQueryResults(ctx context.Context, q lifecycle.Query) erro
 	}
 }
 
-func (l *jobLister) addRun(ctx context.Context, head lifecycle.Head) error {
+func (l *jobLister) addRun(ctx context.Context, head lifecycle.RunSummary) error {
 	id := head.Run
 	if parent, ok := lifecycle.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.isJobID(ctx, parent)) {
 		id = parent
@@ -154,7 +154,7 @@ func (s *Service) locateJob(ctx context.Context, name string) (id, host string, 
 		return "", "", err
 	}
 	isAtWork := func(j Status) bool {
-		return slices.ContainsFunc(j.Hosts, func(h HostStatus) bool { return h.Name == name && h.State == Running })
+		return slices.ContainsFunc(j.Hosts, func(h HostStatus) bool { return h.Name == name && h.State == HostRunning })
 	}
 	return jobs[max(0, slices.IndexFunc(jobs, isAtWork))].ID, name, nil
 }

@@ -49,7 +49,7 @@ func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 		return Status{}, lifecycle.Wrap(err, "job.DryRun", "")
 	}
 	status := Status{
-		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.Open, Policy: r.Policy,
+		Kind: r.Job.Kind, Spec: r.Job.Args, Facts: r.Job.Facts, State: lifecycle.StateOpen, Policy: r.Policy,
 		Hosts: make([]HostStatus, len(r.Hosts)),
 	}
 	var planners sync.WaitGroup
@@ -65,7 +65,7 @@ func (s *Service) DryRun(ctx context.Context, spec Spec) (Status, error) {
 }
 
 func dryRunHost(ctx context.Context, r *rollout.Rollout, name string) HostStatus {
-	h := HostStatus{Name: name, State: Waiting}
+	h := HostStatus{Name: name, State: HostWaiting}
 	var forecasts []lifecycle.Forecast
 	err := guard.Call("the planning", func() error {
 		if r.Group != nil {
@@ -78,7 +78,7 @@ func dryRunHost(ctx context.Context, r *rollout.Rollout, name string) HostStatus
 		return err
 	})
 	if err != nil {
-		h.State, h.Kind, h.Message = Refused, lifecycle.KindOf(err), lifecycle.Cause(err)
+		h.State, h.ErrorKind, h.Message = HostRefused, lifecycle.KindOf(err), lifecycle.CauseText(err)
 	}
 	for _, f := range forecasts {
 		h.Steps = append(h.Steps, lifecycle.StepStatus{

@@ -85,7 +85,7 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 }
 
 // findJobsToDrive returns the open jobs, and the open single runs that were canceled.
-func (s *jobServer) findJobsToDrive(ctx context.Context) ([]lifecycle.Head, error) {
+func (s *jobServer) findJobsToDrive(ctx context.Context) ([]lifecycle.RunSummary, error) {
 	if !slices.ContainsFunc(s.kinds, func(k Kind) bool { return k.planner != nil }) { // no single run can be ended here
 		return s.journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix, Open: true})
 	}
@@ -94,7 +94,7 @@ func (s *jobServer) findJobsToDrive(ctx context.Context) ([]lifecycle.Head, erro
 	for _, h := range heads {
 		isJob[h.Run] = lifecycle.Query{Kind: lifecycle.JobKindPrefix}.Matches(h)
 	}
-	return slices.DeleteFunc(heads, func(h lifecycle.Head) bool {
+	return slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool {
 		parent, _ := lifecycle.JobOfRun(h.Run, h.Target)
 		return !isJob[h.Run] && (isJob[parent] || !s.isCanceled(ctx, h.Run))
 	}), err
@@ -110,7 +110,7 @@ func (s *jobServer) isCanceled(ctx context.Context, run string) bool {
 	records, err := s.journal.Records(ctx, run)
 	old := 0
 	for _, r := range records {
-		old = max(old, r.Asked)
+		old = max(old, r.OldRequests)
 	}
 	isCancel := func(r lifecycle.Request) bool { return r.Action == lifecycle.ActionCancel }
 	return err == nil && slices.ContainsFunc(requests[min(old, len(requests)):], isCancel)
@@ -143,7 +143,7 @@ func (s *jobServer) reportError(id string, err error) {
 		if id == "" {
 			what = "the journal failed: "
 		}
-		s.observers.Tell(lifecycle.Event{
+		s.observers.Notify(lifecycle.Event{
 			Time: s.runConfig().Now(), Type: lifecycle.EventWait, Run: id,
 			Detail: what + err.Error(),
 		})
@@ -159,8 +159,8 @@ func (s *jobServer) pruneIfDue(ctx context.Context) (err error) {
 		return nil
 	}
 	s.lastPrune = now
-	if s.Keep > 0 {
-		_, err = lifecycle.Prune(ctx, s.journal, now.Add(-s.Keep))
+	if s.Retention > 0 {
+		_, err = lifecycle.Prune(ctx, s.journal, now.Add(-s.Retention))
 	}
 	return errors.Join(err, s.runCleanUpHooks(ctx))
 }

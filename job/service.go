@@ -20,9 +20,9 @@ import (
 // Controls such as Pause, Hold and Cancel are durable when they return. They take effect within one polling interval of the process that drives the job.
 type Service struct {
 	// PollInterval is the polling interval of Serve and Watch. Default: [rollout.DefaultPollInterval].
-	Poll time.Duration
+	PollInterval time.Duration
 	// Retention is how long Serve keeps ended jobs and runs; see [lifecycle.Prune]. Default: forever.
-	Keep time.Duration
+	Retention time.Duration
 
 	journal   lifecycle.Journal
 	kinds     []Kind
@@ -55,10 +55,10 @@ func (s *Service) runOptions() []lifecycle.Option {
 func (s *Service) runConfig() lifecycle.Config { return lifecycle.NewConfig(s.runOptions()...) }
 
 func (s *Service) pollInterval() time.Duration {
-	if s.Poll > 0 {
-		return s.Poll
+	if s.PollInterval > 0 {
+		return s.PollInterval
 	}
-	return rollout.DefaultPoll
+	return rollout.DefaultPollInterval
 }
 
 // Accepts reports whether the service is configured for the spec's kind.
@@ -191,7 +191,7 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, err
 	defer s.wakeServe()
 	// A client that hangs up must not leave half a job.
 	err = r.Create(context.WithoutCancel(ctx), s.runOptions()...)
-	if err != nil && lifecycle.StateOf(err) != lifecycle.Open {
+	if err != nil && lifecycle.StateOf(err) != lifecycle.StateOpen {
 		return "", err
 	}
 	return r.ID, err
@@ -214,7 +214,7 @@ func (s *Service) Run(ctx context.Context, spec Spec, opts ...Option) error {
 			return err
 		}
 		if err = s.sleepPollInterval(ctx); err != nil {
-			err = lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.Open, Err: err}, "job.Run", "")
+			err = lifecycle.Wrap(&lifecycle.StateError{Run: id, State: lifecycle.StateOpen, Err: err}, "job.Run", "")
 		}
 	}
 	return err

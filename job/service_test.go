@@ -23,11 +23,11 @@ func TestFailedJobIsRetriedResubmittedAndDeleted(t *testing.T) {
 		require.ErrorIs(t, p.Retry(ctx, id), lifecycle.Precondition, "it has not ended")
 
 		failed := p.waitForJob(t, id)
-		require.Equal(t, lifecycle.Failed, failed.State)
-		require.Equal(t, []job.HostState{job.Done, job.Failed, job.Waiting}, hostStates(failed))
+		require.Equal(t, lifecycle.StateFailed, failed.State)
+		require.Equal(t, []job.HostState{job.HostDone, job.HostFailed, job.HostWaiting}, hostStates(failed))
 		require.Equal(t, "boot: no DHCP", failed.Hosts[1].Message)
 		require.ErrorIs(t, failed.Err(), lifecycle.Precondition)
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(p.Drive(ctx, id)))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(p.Drive(ctx, id)))
 		described, err := p.Describe(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "check DHCP", described.Hosts[1].Steps[1].Help)
@@ -156,11 +156,11 @@ func TestDryRunChangesNothing(t *testing.T) {
 	status, err := p.DryRun(t.Context(), newFlashSpec("w1", "w2"))
 	require.NoError(t, err)
 	require.NoError(t, status.Err())
-	require.EqualValues(t, lifecycle.WouldDo, status.Hosts[1].Steps[0].Outcome)
+	require.EqualValues(t, lifecycle.VerdictWouldRun, status.Hosts[1].Steps[0].Outcome)
 	s.unplanned = true
 	status, err = p.DryRun(t.Context(), newFlashSpec("w1"))
 	require.NoError(t, err)
-	require.Equal(t, lifecycle.Refused, lifecycle.StateOf(status.Err()))
+	require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(status.Err()))
 	heads, err := s.store.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err)
 	require.Empty(t, heads)
@@ -179,7 +179,7 @@ func TestContinue(t *testing.T) {
 		canceled := p.waitForJob(t, id)
 		require.ErrorIs(t, canceled.Err(), lifecycle.Canceled)
 		require.NoError(t, p.Continue(ctx, id))
-		require.Equal(t, lifecycle.Done, p.waitForJob(t, id).State)
+		require.Equal(t, lifecycle.StateDone, p.waitForJob(t, id).State)
 		s.requireFlashedOnce(t, 4)
 		require.ErrorIs(t, p.Continue(ctx, id), lifecycle.Precondition)
 	})
@@ -246,7 +246,7 @@ func TestJobsKilledAnywhere(t *testing.T) {
 					err := f(start())
 					all, unread := viewer.List(ctx, job.Filter{})
 					require.NoError(t, unread)
-					if len(all) == want && all[0].State != lifecycle.Failed {
+					if len(all) == want && all[0].State != lifecycle.StateFailed {
 						return all[0].ID
 					}
 					require.Error(t, err)
@@ -256,12 +256,12 @@ func TestJobsKilledAnywhere(t *testing.T) {
 				return ""
 			}
 			id := ask(1, func(p testProcess) error { _, err := p.Submit(ctx, newFlashSpec("w1", "w2", "w3")); return err })
-			require.Equal(t, lifecycle.Failed, viewer.waitForJob(t, id).State)
+			require.Equal(t, lifecycle.StateFailed, viewer.waitForJob(t, id).State)
 			s.repairHosts()
 			ask(1, func(p testProcess) error { return p.Retry(ctx, id) })
 			require.NoError(t, viewer.waitForJob(t, id).Err(), "killed at %d, before: %v", kill, before)
 			again := ask(2, func(p testProcess) error { _, err := p.Resubmit(ctx, id); return err })
-			require.Equal(t, lifecycle.Done, viewer.waitForJob(t, again).State)
+			require.Equal(t, lifecycle.StateDone, viewer.waitForJob(t, again).State)
 			s.requireFlashedOnce(t, 6)
 		})
 		return writes
@@ -282,7 +282,7 @@ func TestSkipAfterRetry(t *testing.T) {
 		require.NoError(t, p.Retry(ctx, id))
 		require.NoError(t, p.Skip(ctx, id, "w1", "it is broken"))
 		require.NoError(t, p.Drive(ctx, id))
-		require.Equal(t, []job.HostState{job.Skipped}, hostStates(p.waitForJob(t, id)))
+		require.Equal(t, []job.HostState{job.HostSkipped}, hostStates(p.waitForJob(t, id)))
 	})
 }
 
@@ -296,7 +296,7 @@ func TestRetryAfterHostWasRetriedAlone(t *testing.T) {
 		require.ErrorContains(t, lifecycle.Retry(ctx, run, s.restorePlan, lifecycle.WithJournal(s.store)), "no DHCP")
 		s.repairHosts()
 		require.NoError(t, p.Retry(ctx, id))
-		require.Equal(t, lifecycle.Done, p.waitForJob(t, id).State)
+		require.Equal(t, lifecycle.StateDone, p.waitForJob(t, id).State)
 	})
 }
 
@@ -308,7 +308,7 @@ func TestInterruptedRetryIsNoRetry(t *testing.T) {
 		s.unplanned = true
 		p := s.startServer(t)
 		id := p.mustSubmit(t, newFlashSpec("w1"))
-		require.Equal(t, []job.HostState{job.Refused}, hostStates(p.waitForJob(t, id)))
+		require.Equal(t, []job.HostState{job.HostRefused}, hostStates(p.waitForJob(t, id)))
 		s.withLock(func() { s.unplanned = false })
 		s.store.OnAppend(func(before bool, _ lifecycle.Lease, rec lifecycle.Record) error {
 			if before && rec.Run == id && rec.Type == lifecycle.RecordResult {
@@ -319,7 +319,7 @@ func TestInterruptedRetryIsNoRetry(t *testing.T) {
 		require.NoError(t, p.Retry(ctx, id))
 		time.Sleep(time.Hour)
 		s.store.OnAppend(nil)
-		require.Equal(t, []job.HostState{job.Failed}, hostStates(s.startServer(t).waitForJob(t, id)))
+		require.Equal(t, []job.HostState{job.HostFailed}, hostStates(s.startServer(t).waitForJob(t, id)))
 		records, err := s.store.Records(ctx, rollout.RunID(id, "w1"))
 		require.NoError(t, err)
 		for _, rec := range records {
@@ -346,7 +346,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 		require.Len(t, told, 1, "a reason is told once")
 		status, err := stranger.Describe(ctx, id)
 		require.NoError(t, err)
-		require.Contains(t, status.WaitsFor, `"flash"`)
+		require.Contains(t, status.WaitReason, `"flash"`)
 		require.ErrorIs(t, stranger.Drive(ctx, id), lifecycle.NotFound)
 		require.NoError(t, stranger.Cancel(ctx, id, "nobody knows it"))
 		require.ErrorIs(t, owner.waitForJob(t, id).Err(), lifecycle.Canceled)
@@ -367,7 +367,7 @@ func TestJobOfUnknownKindEnds(t *testing.T) {
 func TestServePrunes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newTestSite().startClient(t)
-		p.Keep = 24 * time.Hour
+		p.Retention = 24 * time.Hour
 		go func() { _ = p.Serve(t.Context()) }()
 		id := p.mustSubmit(t, newFlashSpec("w1"))
 		time.Sleep(23 * time.Hour)
@@ -407,7 +407,7 @@ func TestRetryOfAHostThatItsRunCordoned(t *testing.T) {
 		id := p.mustSubmit(t, newFlashSpec("a", "b"))
 		require.Error(t, p.Drive(t.Context(), id))
 		s.repairHosts()
-		out = []lifecycle.Outage{{Host: "a", By: rollout.RunID(id, "a"), Why: "cordoned"}}
+		out = []lifecycle.Outage{{Host: "a", By: rollout.RunID(id, "a"), Reason: "cordoned"}}
 		began := time.Now()
 		require.NoError(t, p.Retry(t.Context(), id))
 		require.NoError(t, p.Drive(t.Context(), id))
@@ -439,23 +439,23 @@ func TestDescribeAnswersWhileTheClusterIsSilent(t *testing.T) {
 		p, began := s.startClient(t), time.Now()
 		status, err := p.Describe(t.Context(), p.mustSubmit(t, newFlashSpec("w1")))
 		require.NoError(t, err)
-		require.Contains(t, status.WaitsFor, "cannot determine")
+		require.Contains(t, status.WaitReason, "cannot determine")
 		require.Less(t, time.Since(began), 10*time.Second)
 	})
 }
 
 func TestSingleRunIsShownContinuedAndCanceled(t *testing.T) {
-	for _, want := range []job.HostState{job.Done, job.Canceled} {
+	for _, want := range []job.HostState{job.HostDone, job.HostCanceled} {
 		synctest.Test(t, func(t *testing.T) {
 			s, ctx := newTestSite(), t.Context()
 			interrupted, cancel := context.WithTimeout(ctx, time.Minute)
 			defer cancel()
-			require.Equal(t, lifecycle.Open, lifecycle.StateOf(job.RunPlan(interrupted, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(job.RunPlan(interrupted, s.newPlan("w1"), lifecycle.WithJournal(s.store))))
 			p := s.startClient(t)
 			id, host, err := p.Locate(ctx, "w1")
 			require.NoError(t, err)
 			require.Equal(t, []string{"single-run", "w1"}, []string{id, host})
-			if want == job.Canceled {
+			if want == job.HostCanceled {
 				require.NoError(t, p.Cancel(ctx, id, "not now"))
 			}
 			require.NoError(t, p.Continue(ctx, id))

@@ -10,7 +10,7 @@ import (
 
 // RunPlan is [lifecycle.Run] under the admission rule, for a single run that belongs to no job. If
 // an open job claims the plan's target, the error is a [lifecycle.Conflict] with a
-// [lifecycle.LockedError] and the state [lifecycle.Refused]. A plan that only reads is always
+// [lifecycle.LockedError] and the state [lifecycle.StateRefused]. A plan that only reads is always
 // admitted.
 func RunPlan(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
 	isWrite := func(s lifecycle.Step) bool { return s.Effect != lifecycle.Read }
@@ -20,7 +20,7 @@ func RunPlan(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) e
 	config, wanted := lifecycle.NewConfig(opts...), claimSet{id: p.ID, claims: []string{p.Target}}
 	// Without this early check, the record of a run that is about to be refused could halt the competing job.
 	if err := checkAdmission(ctx, config, wanted); err != nil {
-		return lifecycle.Wrap(&lifecycle.StateError{State: lifecycle.Refused, Err: err}, "job.RunPlan", p.Target)
+		return lifecycle.Wrap(&lifecycle.StateError{State: lifecycle.StateRefused, Err: err}, "job.RunPlan", p.Target)
 	}
 	return lifecycle.Run(ctx, withAdmission(p, config, wanted), opts...)
 }
@@ -51,17 +51,17 @@ func withAdmission(p *lifecycle.Plan, config lifecycle.Config, wanted claimSet) 
 	guarded, isAdmitted := *p, false
 	guarded.Steps = slices.Clone(p.Steps)
 	for i, step := range p.Steps { // earlier steps may be skipped as already done
-		guarded.Steps[i].Before = func(ctx context.Context) error {
+		guarded.Steps[i].Precondition = func(ctx context.Context) error {
 			if !isAdmitted {
 				if err := checkAdmission(ctx, config, wanted); err != nil {
 					return err
 				}
 				isAdmitted = true
 			}
-			if step.Before == nil {
+			if step.Precondition == nil {
 				return nil
 			}
-			return step.Before(ctx)
+			return step.Precondition(ctx)
 		}
 	}
 	return &guarded

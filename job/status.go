@@ -25,7 +25,7 @@ type Status struct {
 	Message string            `json:"message,omitempty"` // why the job ended
 	Actor   string            `json:"actor,omitempty"`   // the user or program that submitted the job
 	Began   time.Time         `json:"began,omitzero"`
-	Last    time.Time         `json:"last,omitzero"` // time of the last record
+	Updated time.Time         `json:"last,omitzero"` // time of the last record
 	Policy  rollout.Policy    `json:"policy,omitzero"`
 
 	Paused   string `json:"paused,omitempty"`   // who paused the job, and why
@@ -33,8 +33,8 @@ type Status struct {
 	Halted   string `json:"halted,omitempty"`   // why the policy starts no further host
 
 	// Driver is the process that last drove an open job; the process may have died. WaitReason explains why an open job starts no further host, and is empty if the job only waits for running hosts. [Service.Describe] sets both fields, and [Service.List] sets Driver.
-	Driver   string `json:"driver,omitempty"`
-	WaitsFor string `json:"waitsFor,omitempty"`
+	Driver     string `json:"driver,omitempty"`
+	WaitReason string `json:"waitsFor,omitempty"`
 	// NeedsHandover reports that the job can only continue in another process, because this process must not work on the next host: see [rollout.Rollout.CheckDriver]. Only [Service.Describe] sets the field.
 	NeedsHandover bool `json:"needsHandover,omitempty"`
 
@@ -45,15 +45,15 @@ type Status struct {
 
 // HostStatus is the state of a job on one host.
 type HostStatus struct {
-	Name     string         `json:"host"`
-	Group    string         `json:"group,omitempty"`
-	Run      string         `json:"run,omitempty"` // ID of the host's last run, once the host was started
-	State    HostState      `json:"state"`
-	Kind     lifecycle.Kind `json:"errorKind,omitempty"` // set if the host has failed
-	Message  string         `json:"message,omitempty"`   // the failure, or who held or skipped the host
-	Attempts int            `json:"attempts,omitempty"`
-	Started  time.Time      `json:"started,omitzero"`
-	Ended    time.Time      `json:"ended,omitzero"`
+	Name      string         `json:"host"`
+	Group     string         `json:"group,omitempty"`
+	Run       string         `json:"run,omitempty"` // ID of the host's last run, once the host was started
+	State     HostState      `json:"state"`
+	ErrorKind lifecycle.Kind `json:"errorKind,omitempty"` // set if the host has failed
+	Message   string         `json:"message,omitempty"`   // the failure, or who held or skipped the host
+	Attempts  int            `json:"attempts,omitempty"`
+	Started   time.Time      `json:"started,omitzero"`
+	Ended     time.Time      `json:"ended,omitzero"`
 	// EarlierRuns are the IDs of the host's failed runs before Run, oldest first.
 	EarlierRuns []string `json:"earlierRuns,omitempty"`
 	// FailedStep is the first step of Run that failed, also while the host is still running its final
@@ -68,40 +68,40 @@ type HostState string
 
 // The states of a host. From HostDone on, the values are the final states of a run; see [lifecycle.State].
 const (
-	Waiting    HostState = "waiting"
-	Held       HostState = "held"
-	Running    HostState = "running" // started and not ended, even if no process drives the job
-	Skipped    HostState = "skipped"
-	Done       HostState = "done"
-	Refused    HostState = "refused" // nothing was changed
-	Failed     HostState = "failed"
-	Canceled   HostState = "canceled"
-	Unknown    HostState = "unknown"
-	NeedsHuman HostState = "needs-human"
+	HostWaiting    HostState = "waiting"
+	HostHeld       HostState = "held"
+	HostRunning    HostState = "running" // started and not ended, even if no process drives the job
+	HostSkipped    HostState = "skipped"
+	HostDone       HostState = "done"
+	HostRefused    HostState = "refused" // nothing was changed
+	HostFailed     HostState = "failed"
+	HostCanceled   HostState = "canceled"
+	HostUnknown    HostState = "unknown"
+	HostNeedsHuman HostState = "needs-human"
 )
 
 // IsFailure reports whether the host has ended without being done or skipped.
 func (s HostState) IsFailure() bool {
-	return !slices.Contains([]HostState{Waiting, Held, Running, Skipped, Done}, s)
+	return !slices.Contains([]HostState{HostWaiting, HostHeld, HostRunning, HostSkipped, HostDone}, s)
 }
 
 // Err returns the error of the first failed host, even if the policy tolerates the failure. If no host has failed, Err returns the reason why the job ended without being done. The error has a [lifecycle.StateError] with the state of the host or of the job. For a dry run, Err also reports the first step that would be refused. In all other cases, Err returns nil.
 func (s Status) Err() error {
-	hasCause := slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State.IsFailure() && h.State != Canceled })
+	hasCause := slices.ContainsFunc(s.Hosts, func(h HostStatus) bool { return h.State.IsFailure() && h.State != HostCanceled })
 	for _, h := range s.Hosts {
-		if h.State.IsFailure() && (h.State != Canceled || !hasCause) { // a failure can cancel other hosts
+		if h.State.IsFailure() && (h.State != HostCanceled || !hasCause) { // a failure can cancel other hosts
 			cause := &lifecycle.StateError{Run: s.ID, State: lifecycle.State(h.State), Err: errors.New(h.Message)}
-			return &lifecycle.Error{Host: h.Name, Kind: cmp.Or(h.Kind, lifecycle.Internal), Err: cause}
+			return &lifecycle.Error{Host: h.Name, Kind: cmp.Or(h.ErrorKind, lifecycle.Internal), Err: cause}
 		}
 	}
 	for _, h := range s.Hosts {
 		for _, step := range h.Steps {
-			if step.Outcome == lifecycle.Outcome(lifecycle.WouldFail) {
+			if step.Outcome == lifecycle.Outcome(lifecycle.VerdictRefused) {
 				return lifecycle.Errorf(lifecycle.Precondition, "", h.Name, "%s: %s", step.ID, step.Message)
 			}
 		}
 	}
-	if s.State == lifecycle.Open || s.State == lifecycle.Done {
+	if s.State == lifecycle.StateOpen || s.State == lifecycle.StateDone {
 		return nil
 	}
 	kind := lifecycle.Precondition
@@ -114,13 +114,13 @@ func (s Status) Err() error {
 func statusFromRollout(j rollout.Status) Status {
 	s := Status{
 		ID: j.Run, Kind: j.Job.Kind, Spec: j.Job.Args, Facts: j.Job.Facts, Labels: j.Job.Labels,
-		State: j.State, Message: j.Message, Actor: j.Actor, Began: j.Began, Last: j.Last, Policy: j.Policy,
+		State: j.State, Message: j.Message, Actor: j.Actor, Began: j.Began, Updated: j.Updated, Policy: j.Policy,
 		Paused: j.Hosts.Paused, Canceled: j.Hosts.Canceled, Halted: j.Hosts.Halted,
 		Hosts: make([]HostStatus, len(j.Hosts.Hosts)),
 	}
 	for i, h := range j.Hosts.Hosts {
 		s.Hosts[i] = HostStatus{
-			Name: h.Host, Group: h.Group, State: hostStateOf(h), Kind: h.Kind, Message: cmp.Or(h.Message, h.Held),
+			Name: h.Host, Group: h.Group, State: hostStateOf(h), ErrorKind: h.Kind, Message: cmp.Or(h.Message, h.Held),
 			Attempts: h.Attempts, Started: h.Started, Ended: h.Ended, Run: h.Run, EarlierRuns: h.EarlierRuns,
 		}
 	}
@@ -130,15 +130,15 @@ func statusFromRollout(j rollout.Status) Status {
 func hostStateOf(h rollout.HostState) HostState {
 	switch {
 	case h.Outcome == lifecycle.OutcomeFailed:
-		return cmp.Or(HostState(h.State), Failed)
+		return cmp.Or(HostState(h.State), HostFailed)
 	case h.Outcome != "":
 		return HostState(h.Outcome)
 	case !h.Started.IsZero():
-		return Running
+		return HostRunning
 	case h.Held != "":
-		return Held
+		return HostHeld
 	}
-	return Waiting
+	return HostWaiting
 }
 
 // Get returns the state of a job or a single run, without the steps of its hosts. An unknown ID,
@@ -165,12 +165,12 @@ func (s *Service) getSingleRunStatus(ctx context.Context, id string) (Status, er
 		return Status{}, err
 	}
 	run := lifecycle.Summarize(records)
-	host := HostStatus{Name: run.Target, Run: id, State: Running, Attempts: 1, Started: run.Began}
-	if run.State != lifecycle.Open {
-		host.State, host.Kind, host.Message, host.Ended = HostState(run.State), records[len(records)-1].Kind, run.Message, run.Last
+	host := HostStatus{Name: run.Target, Run: id, State: HostRunning, Attempts: 1, Started: run.Began}
+	if run.State != lifecycle.StateOpen {
+		host.State, host.ErrorKind, host.Message, host.Ended = HostState(run.State), records[len(records)-1].Kind, run.Message, run.Updated
 	}
 	return Status{
-		ID: id, Kind: run.Kind, State: run.State, Message: run.Message, Actor: run.Actor, Began: run.Began, Last: run.Last,
+		ID: id, Kind: run.Kind, State: run.State, Message: run.Message, Actor: run.Actor, Began: run.Began, Updated: run.Updated,
 		Hosts: []HostStatus{host}, isSingleRun: true,
 	}, nil
 }
@@ -195,7 +195,7 @@ func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
 			return status, lifecycle.Wrap(err, "", h.Name)
 		}
 		status.Hosts[i].setSteps(run.Steps)
-		if err != nil && h.State == Running {
+		if err != nil && h.State == HostRunning {
 			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
 		}
 	}
@@ -213,11 +213,11 @@ func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
 
 func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {
 	id := status.ID
-	if status.State != lifecycle.Open {
+	if status.State != lifecycle.StateOpen {
 		return status, nil
 	}
 	heads, err := s.journal.Find(ctx, lifecycle.Query{Open: true})
-	if i := slices.IndexFunc(heads, func(h lifecycle.Head) bool { return h.Run == id }); i >= 0 {
+	if i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool { return h.Run == id }); i >= 0 {
 		status.Driver = heads[i].Owner
 	}
 	if err == nil && !status.isSingleRun {
@@ -232,7 +232,7 @@ func (h *HostStatus) setSteps(steps []lifecycle.StepStatus) {
 	if i < 0 {
 		return
 	}
-	if h.FailedStep = steps[i].ID; h.State == Running {
+	if h.FailedStep = steps[i].ID; h.State == HostRunning {
 		h.Message = steps[i].ID + ": " + steps[i].Message
 	}
 }
@@ -240,11 +240,11 @@ func (h *HostStatus) setSteps(steps []lifecycle.StepStatus) {
 // setWaitReason sets WaitReason and NeedsHandover.
 func (s *Service) setWaitReason(ctx context.Context, status *Status) error {
 	j, err := rollout.Load(ctx, s.journal, status.ID)
-	if err != nil || j.State != lifecycle.Open {
+	if err != nil || j.State != lifecycle.StateOpen {
 		return err
 	}
 	if j.Hosts.Canceled != "" {
-		status.WaitsFor = "canceled " + j.Hosts.Canceled + ": ends at the next safe point"
+		status.WaitReason = "canceled " + j.Hosts.Canceled + ": ends at the next safe point"
 		return nil
 	}
 	var reasons []string
@@ -253,17 +253,17 @@ func (s *Service) setWaitReason(ctx context.Context, status *Status) error {
 		r, reasons = &rollout.Rollout{ID: j.Run}, []string{"only another program can drive the job: " + err.Error()}
 	}
 	if err := r.CheckHandover(j, s.runConfig().Now()); err != nil {
-		status.WaitsFor, status.NeedsHandover = err.Error(), true
+		status.WaitReason, status.NeedsHandover = err.Error(), true
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	for _, b := range r.Blocks(ctx, j, s.runConfig().Now()) {
+	for _, b := range r.BlockReasons(ctx, j, s.runConfig().Now()) {
 		if b.Rule != "width" && b.Rule != "serial" {
 			reasons = append(reasons, b.String())
 		}
 	}
-	status.WaitsFor = strings.Join(reasons, "; ")
+	status.WaitReason = strings.Join(reasons, "; ")
 	return nil
 }
 
@@ -274,7 +274,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	for {
 		status, err := s.getStatus(ctx, id)
 		if err == nil && !isUnchanged(last, status) {
-			if last, err = status, f(status); err != nil || status.State != lifecycle.Open {
+			if last, err = status, f(status); err != nil || status.State != lifecycle.StateOpen {
 				return lifecycle.Wrap(err, "job.Watch", "")
 			}
 		}
@@ -292,7 +292,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 
 func isUnchanged(a, b Status) bool {
 	isSameHost := func(x, y HostStatus) bool { return x.State == y.State }
-	return a.State == b.State && a.Last.Equal(b.Last) && a.Paused == b.Paused && a.Canceled == b.Canceled &&
+	return a.State == b.State && a.Updated.Equal(b.Updated) && a.Paused == b.Paused && a.Canceled == b.Canceled &&
 		slices.EqualFunc(a.Hosts, b.Hosts, isSameHost)
 }
 

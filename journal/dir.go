@@ -357,7 +357,7 @@ func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifec
 }
 
 // CheckLease implements [lifecycle.Journal].
-func (j *Dir) Holds(ctx context.Context, lease lifecycle.Lease) error {
+func (j *Dir) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	err := j.withLease(ctx, lease, func(*dirLease) error { return nil })
 	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetHost(lease.Target))
 }

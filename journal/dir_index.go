@@ -40,24 +40,26 @@ func indexKey(name string) string {
 	return key
 }
 
-func kindEntryName(h lifecycle.Head) string { return h.Began.UTC().Format(entryTimeLayout) + h.Run }
+func kindEntryName(h lifecycle.RunSummary) string {
+	return h.Began.UTC().Format(entryTimeLayout) + h.Run
+}
 
 func runOfKindEntry(entry string) string { return entry[min(len(entry), len(entryTimeLayout)):] }
 
 // isKindEntryOf distinguishes a run's entry from a stale entry of an earlier run with the same ID. Without a readable first record, only the ID is compared.
-func isKindEntryOf(entry string, h lifecycle.Head) bool {
+func isKindEntryOf(entry string, h lifecycle.RunSummary) bool {
 	return runOfKindEntry(entry) == h.Run && (h.Rev == 0 || entry == kindEntryName(h))
 }
 
 func (j *Dir) openIndexPath(run string) string { return j.indexPath("open", run) }
 
 // indexEntries returns the files that list the run.
-func (j *Dir) indexEntries(h lifecycle.Head) []string {
+func (j *Dir) indexEntries(h lifecycle.RunSummary) []string {
 	entries := []string{
 		j.indexPath("kinds", indexKey(h.Kind), kindEntryName(h)),
 		j.indexPath("targets", indexKey(h.Target), h.Run),
 	}
-	if h.State == lifecycle.Open {
+	if h.State == lifecycle.StateOpen {
 		entries = append(entries, j.openIndexPath(h.Run))
 	}
 	return entries
@@ -96,13 +98,13 @@ func (j *Dir) indexRecord(l *dirLease, rec lifecycle.Record) error {
 	switch {
 	case rec.Rev == 1:
 		entries = j.indexEntries(h)
-	case h.State == lifecycle.Open && !l.listedOpen:
+	case h.State == lifecycle.StateOpen && !l.listedOpen:
 		entries = []string{j.openIndexPath(h.Run)}
 	}
 	if err := j.createEntries(entries); err != nil {
 		return err
 	}
-	l.listedOpen = h.State == lifecycle.Open
+	l.listedOpen = h.State == lifecycle.StateOpen
 	return nil
 }
 
@@ -141,16 +143,16 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 }
 
 // Find implements [lifecycle.Journal]. With Open or Target, Find reads only the open runs, or those of the target. With Kind, Find stops reading at the limit.
-func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.Wrap(err, "journal.Find", "")
 }
 
-func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Head, err error) {
+func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.RunSummary, err error) {
 	if err := cmp.Or(j.checkPath(), contract.CheckQuery(ctx, q)); err != nil {
 		return nil, err
 	}
-	var after lifecycle.Head
+	var after lifecycle.RunSummary
 	if q.After != "" {
 		if after, err = j.readSummary(q.After); err != nil {
 			return nil, err
@@ -201,7 +203,7 @@ func (j *Dir) listKind(kind string) ([]string, error) {
 	}
 	keys = slices.DeleteFunc(keys, func(key string) bool {
 		name, _ := url.PathUnescape(key)
-		return key != unknownKey && !lifecycle.Query{Kind: kind}.Matches(lifecycle.Head{Kind: name})
+		return key != unknownKey && !lifecycle.Query{Kind: kind}.Matches(lifecycle.RunSummary{Kind: name})
 	})
 	entries, err := j.listIndex("kinds", keys...)
 	slices.Sort(entries)
@@ -210,7 +212,7 @@ func (j *Dir) listKind(kind string) ([]string, error) {
 }
 
 // findByKind reads runs in the order of the index, and stops at the limit.
-func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle.Head) ([]lifecycle.Head, error) {
+func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle.RunSummary) ([]lifecycle.RunSummary, error) {
 	entries, err := j.listKind(q.Kind)
 	if err != nil {
 		return nil, err
@@ -222,7 +224,7 @@ func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle
 		}
 		entries = slices.DeleteFunc(entries, func(entry string) bool { return entry >= cursor })
 	}
-	var heads []lifecycle.Head
+	var heads []lifecycle.RunSummary
 	for _, entry := range entries {
 		found, err := j.readSummaries(ctx, []string{runOfKindEntry(entry)}, q)
 		if err != nil {
@@ -238,8 +240,8 @@ func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle
 }
 
 // readSummaries returns the runs that exist and match q.
-func (j *Dir) readSummaries(ctx context.Context, runs []string, q lifecycle.Query) ([]lifecycle.Head, error) {
-	var heads []lifecycle.Head
+func (j *Dir) readSummaries(ctx context.Context, runs []string, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
+	var heads []lifecycle.RunSummary
 	for _, run := range slices.Compact(slices.Sorted(slices.Values(runs))) {
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
@@ -259,24 +261,24 @@ func (j *Dir) readSummaries(ctx context.Context, runs []string, q lifecycle.Quer
 }
 
 // readSummary reports corruption in the summary's Err, and failures of the file system as an error.
-func (j *Dir) readSummary(run string) (lifecycle.Head, error) {
+func (j *Dir) readSummary(run string) (lifecycle.RunSummary, error) {
 	recs, _, err := j.readRun(run)
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.Precondition {
-		h := lifecycle.Head{Run: run}
+		h := lifecycle.RunSummary{Run: run}
 		if len(recs) > 0 {
 			h = contract.Summarize(recs)
 		}
-		h.State, h.Ended, h.Err = lifecycle.Open, time.Time{}, err
+		h.State, h.Ended, h.Err = lifecycle.StateOpen, time.Time{}, err
 		return h, nil
 	}
 	if err != nil {
-		return lifecycle.Head{}, err
+		return lifecycle.RunSummary{}, err
 	}
 	if len(recs) == 0 {
-		return lifecycle.Head{}, contract.NoRunError(run)
+		return lifecycle.RunSummary{}, contract.NoRunError(run)
 	}
 	h := contract.Summarize(recs)
-	if plan := recs[0].Plan; h.State == lifecycle.Open && plan != nil {
+	if plan := recs[0].Plan; h.State == lifecycle.StateOpen && plan != nil {
 		if last, _ := j.readLastDriver(plan.LeaseTarget()); last.Run == run { // Acquire reports a damaged driver file
 			h.Owner = last.Owner
 		}
@@ -285,11 +287,11 @@ func (j *Dir) readSummary(run string) (lifecycle.Head, error) {
 }
 
 // Remove implements [lifecycle.Journal]. After a crash, the run has either all its records or none.
-func (j *Dir) Remove(ctx context.Context, h lifecycle.Head) error {
+func (j *Dir) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	return lifecycle.Wrap(j.removeRun(ctx, h), "journal.Remove", "")
 }
 
-func (j *Dir) removeRun(ctx context.Context, h lifecycle.Head) error {
+func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {
 	recs, err := j.readRecords(ctx, h.Run)
 	if err != nil {
 		return err
@@ -332,7 +334,7 @@ func (j *Dir) removeRun(ctx context.Context, h lifecycle.Head) error {
 
 // removeEntries removes a run from the index, once the run cannot come back after a crash. Errors
 // are ignored, because readers skip stale entries.
-func (j *Dir) removeEntries(h lifecycle.Head) {
+func (j *Dir) removeEntries(h lifecycle.RunSummary) {
 	if j.syncDir(filepath.Join(j.path, "runs")) != nil {
 		return
 	}

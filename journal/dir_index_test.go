@@ -16,14 +16,14 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-func runIDs(heads []lifecycle.Head) (ids []string) {
+func runIDs(heads []lifecycle.RunSummary) (ids []string) {
 	for _, h := range heads {
 		ids = append(ids, h.Run)
 	}
 	return ids
 }
 
-func mustFind(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.Head {
+func mustFind(t *testing.T, j lifecycle.Journal, q lifecycle.Query) []lifecycle.RunSummary {
 	t.Helper()
 	heads, err := j.Find(t.Context(), q)
 	require.NoError(t, err)
@@ -73,7 +73,7 @@ func TestDirFindReadsOnlyItsResults(t *testing.T) {
 
 // Whichever file operation fails, every query finds a run exactly when its records say so.
 func TestDirIndexSurvivesFaults(t *testing.T) {
-	records := []lifecycle.Record{newPlanRecord(host), {Type: lifecycle.RecordEnd, State: lifecycle.Failed}, {Type: lifecycle.RecordRetry}}
+	records := []lifecycle.Record{newPlanRecord(host), {Type: lifecycle.RecordEnd, State: lifecycle.StateFailed}, {Type: lifecycle.RecordRetry}}
 	for n := 1; ; n++ {
 		dir, disk := t.TempDir(), newFaultFS()
 		disk.noSync = true
@@ -118,7 +118,7 @@ func TestDirFindReportsDamage(t *testing.T) {
 				for _, q := range []lifecycle.Query{{}, {Open: true}, {Target: host}, {Kind: "test"}, {Kind: "test", Open: true}} {
 					heads := mustFind(t, j, q)
 					require.Equal(t, []string{"r1"}, runIDs(heads), "%+v", q)
-					require.Equal(t, lifecycle.Open, heads[0].State)
+					require.Equal(t, lifecycle.StateOpen, heads[0].State)
 					require.ErrorIs(t, heads[0].Err, lifecycle.Internal)
 					require.ErrorIs(t, j.Remove(t.Context(), heads[0]), lifecycle.Internal)
 				}

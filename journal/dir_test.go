@@ -503,7 +503,7 @@ func TestDirReplaced(t *testing.T) {
 func TestDirDamagedDriverFile(t *testing.T) {
 	dir := t.TempDir()
 	j, lease := beginTestRun(t, journal.OSFS(), dir)
-	require.NoError(t, j.Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.Done}))
+	require.NoError(t, j.Append(t.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone}))
 	require.NoError(t, j.Release(t.Context(), lease))
 	file := filepath.Join(dir, "targets", host, "driver")
 	for _, text := range []string{"", "{", "{}", `{"target":"ncn-w002","run":"r1"}`} {
@@ -570,7 +570,7 @@ func TestDirPruneFails(t *testing.T) {
 			rec.Time = noon.AddDate(0, 0, i)
 			require.NoError(t, j.Append(t.Context(), lease, rec))
 			require.NoError(t, j.Signal(t.Context(), run, lifecycle.Request{Action: "cancel"}))
-			end := lifecycle.Record{Type: lifecycle.RecordEnd, Time: rec.Time, State: lifecycle.Done}
+			end := lifecycle.Record{Type: lifecycle.RecordEnd, Time: rec.Time, State: lifecycle.StateDone}
 			require.NoError(t, j.Append(t.Context(), lease, end))
 			require.NoError(t, j.Release(t.Context(), lease))
 		}
@@ -607,7 +607,7 @@ func TestDirPruneDamage(t *testing.T) {
 	dir := t.TempDir()
 	j := journal.NewDir(dir)
 	for i, run := range []string{"r1", "r2", "r3", "r4"} {
-		first, last := newPlanRecord(host), lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.Done}
+		first, last := newPlanRecord(host), lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone}
 		first.Time, last.Time = noon.AddDate(0, 0, i), noon.AddDate(0, 0, i)
 		lease, err := j.Acquire(t.Context(), host, run, owner)
 		require.NoError(t, err)
@@ -766,7 +766,7 @@ func BenchmarkDirBegin(b *testing.B) {
 					b.Fatal(err)
 				}
 				b.StopTimer()
-				_ = j.Append(b.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.Done})
+				_ = j.Append(b.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, State: lifecycle.StateDone})
 				_ = j.Release(b.Context(), lease)
 				b.StartTimer()
 			}
@@ -810,7 +810,7 @@ func writeWholeRun(tb testing.TB, j lifecycle.Journal, target, run string) {
 	lease, err := j.Acquire(tb.Context(), target, run, owner)
 	require.NoError(tb, err)
 	require.NoError(tb, j.Append(tb.Context(), lease, newPlanRecord(target)))
-	require.NoError(tb, j.Append(tb.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, Time: noon, State: lifecycle.Done}))
+	require.NoError(tb, j.Append(tb.Context(), lease, lifecycle.Record{Type: lifecycle.RecordEnd, Time: noon, State: lifecycle.StateDone}))
 	require.NoError(tb, j.Release(tb.Context(), lease))
 }
 

@@ -182,7 +182,7 @@ func parseRequests(file, run string, data []byte) ([]lifecycle.Request, int64, e
 }
 
 // checkRemovable refuses to remove a run that has no records, has changed since h was read, or is open.
-func checkRemovable(h lifecycle.Head, recs []lifecycle.Record) error {
+func checkRemovable(h lifecycle.RunSummary, recs []lifecycle.Record) error {
 	if len(recs) == 0 {
 		return contract.NoRunError(h.Run)
 	}

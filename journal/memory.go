@@ -279,7 +279,7 @@ func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 }
 
 // CheckLease implements [lifecycle.Journal].
-func (c *Controller) Holds(ctx context.Context, lease lifecycle.Lease) error {
+func (c *Controller) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	err := c.withStore(ctx.Err(), func(m *Memory) error {
 		if m.targets[lease.Target] != (memTarget{c, lease}) {
 			return contract.LeaseLostError(lease)
@@ -303,10 +303,10 @@ func (c *Controller) withStore(refusal error, f func(*Memory) error) error {
 }
 
 // Find implements [lifecycle.Journal].
-func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.Head, err error) {
+func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.RunSummary, err error) {
 	err = c.withStore(contract.CheckQuery(ctx, q), func(m *Memory) error {
-		var matches []lifecycle.Head
-		var after lifecycle.Head
+		var matches []lifecycle.RunSummary
+		var after lifecycle.RunSummary
 		for run, r := range m.runs {
 			if r.rev == 0 {
 				continue
@@ -318,7 +318,7 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 			if !q.Matches(h) {
 				continue
 			}
-			if last := m.targets[r.target].last; h.State == lifecycle.Open && last.Run == run {
+			if last := m.targets[r.target].last; h.State == lifecycle.StateOpen && last.Run == run {
 				h.Owner = last.Owner
 			}
 			matches = append(matches, h)
@@ -333,7 +333,7 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 }
 
 // Remove implements [lifecycle.Journal].
-func (c *Controller) Remove(ctx context.Context, h lifecycle.Head) error {
+func (c *Controller) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	err := c.withStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
 		r := m.runs[h.Run]
 		if r == nil {
@@ -456,17 +456,17 @@ func (m *Memory) Records(ctx context.Context, run string) ([]lifecycle.Record, e
 }
 
 // CheckLease is [Controller.CheckLease] of the journal's own controller.
-func (m *Memory) Holds(ctx context.Context, lease lifecycle.Lease) error {
-	return m.ownController().Holds(ctx, lease)
+func (m *Memory) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+	return m.ownController().CheckLease(ctx, lease)
 }
 
 // Find is [Controller.Find] of the journal's own controller.
-func (m *Memory) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (m *Memory) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	return m.ownController().Find(ctx, q)
 }
 
 // Remove is [Controller.Remove] of the journal's own controller.
-func (m *Memory) Remove(ctx context.Context, h lifecycle.Head) error {
+func (m *Memory) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	return m.ownController().Remove(ctx, h)
 }
 

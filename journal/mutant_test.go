@@ -132,7 +132,7 @@ func TestMutantTornTailAccepted(t *testing.T) {
 		plan := &lifecycle.Plan{ID: "run-1", Kind: "test", Target: "node", Steps: []lifecycle.Step{step("a"), step("b"), step("c")}}
 		j := journal.NewDir(dir)
 		err := lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(j), lifecycle.WithStop(stop))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		file := filepath.Join(dir, "runs", "run-1.jsonl")
 		text, err := os.ReadFile(file)
 		require.NoError(t, err)

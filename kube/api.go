@@ -191,10 +191,10 @@ func (p Pod) Ref() PodRef { return PodRef{Namespace: p.Namespace, Name: p.Name, 
 func (p Pod) Ready() (ok bool, why string) { return isReadyConditionTrue(p.Conditions) }
 
 // IsFinished reports whether the pod is in a terminal phase: Succeeded or Failed.
-func (p Pod) Finished() bool { return p.Phase == Succeeded || p.Phase == Failed }
+func (p Pod) IsFinished() bool { return p.Phase == Succeeded || p.Phase == Failed }
 
 // IsMirror reports whether the pod is the mirror of a static pod, which only its kubelet can stop.
-func (p Pod) Mirror() bool { _, ok := p.Annotations[mirrorAnnotation]; return ok }
+func (p Pod) IsMirror() bool { _, ok := p.Annotations[mirrorAnnotation]; return ok }
 
 const mirrorAnnotation = "kubernetes.io/config.mirror"
 
@@ -268,9 +268,9 @@ type ObjectQuery struct {
 // BlockedError is the server's refusal to evict a pod because of disruption budgets: 429 with the cause DisruptionBudget,
 // or 500 when more than one budget covers the pod. Its kind is Precondition.
 type BlockedError struct {
-	Pod     PodRef
-	Message string        // the server's message
-	After   time.Duration // Retry-After, if the server sent it
+	Pod        PodRef
+	Message    string        // the server's message
+	RetryAfter time.Duration // Retry-After, if the server sent it
 }
 
 // Unwrap returns Precondition, the kind of the refusal.

@@ -57,23 +57,23 @@ func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
 	blocked := (*BlockedError)(nil)
 	switch {
 	case t.state == stateMaybeGone:
-		b.Why = "the pod seems to be gone, but no live list has confirmed that"
+		b.Reason = "the pod seems to be gone, but no live list has confirmed that"
 	case t.state == stateRefused:
-		b.Why, stuck = t.lastErr.Error(), true
+		b.Reason, stuck = t.lastErr.Error(), true
 	case t.state == stateTerminating:
-		b.Why, stuck = d.explainTermination(t)
+		b.Reason, stuck = d.explainTermination(t)
 	case t.lastErr == nil:
-		b.Why = "the pod waits for its eviction"
+		b.Reason = "the pod waits for its eviction"
 	case errors.As(t.lastErr, &blocked):
-		b.Why, b.Budgets = d.explainBlockedEviction(t, blocked)
+		b.Reason, b.Budgets = d.explainBlockedEviction(t, blocked)
 		stuck = true
 	default:
-		b.Why, stuck = "the pod cannot be evicted: "+t.lastErr.Error(), true
+		b.Reason, stuck = "the pod cannot be evicted: "+t.lastErr.Error(), true
 	}
 	return b, stuck
 }
 
-func (d *drainer) explainBlockedEviction(t *podEviction, refusal *BlockedError) (string, []BudgetView) {
+func (d *drainer) explainBlockedEviction(t *podEviction, refusal *BlockedError) (string, []BudgetStatus) {
 	known, ok := d.budgets[t.pod.Namespace]
 	if !ok {
 		return "the eviction is refused: " + refusal.Message, nil

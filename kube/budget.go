@@ -6,7 +6,7 @@ import (
 )
 
 // BudgetStatus is the current state of a PodDisruptionBudget.
-type BudgetView struct {
+type BudgetStatus struct {
 	Name     string `json:"name"`
 	Allowed  int    `json:"allowed"`  // disruptions allowed now
 	Healthy  int    `json:"healthy"`  // healthy pods
@@ -16,15 +16,15 @@ type BudgetView struct {
 	Never bool `json:"never,omitempty"`
 }
 
-func (b Budget) toStatus() BudgetView {
-	return BudgetView{
+func (b Budget) toStatus() BudgetStatus {
+	return BudgetStatus{
 		Name: b.Name, Allowed: b.Allowed, Healthy: b.Healthy, Desired: b.Desired, Expected: b.Expected,
 		Never: b.Desired >= b.Expected,
 	}
 }
 
 // String returns the budget's numbers in words.
-func (b BudgetView) String() string {
+func (b BudgetStatus) String() string {
 	if b.Never {
 		return fmt.Sprintf("budget %s never allows a disruption: it needs %d healthy of %d pods", b.Name, b.Desired, b.Expected)
 	}
@@ -34,7 +34,7 @@ func (b BudgetView) String() string {
 // budgetsForPod returns the budgets that the server checks before it evicts the pod. For a pod that is pending or has finished, the
 // server checks none (pods/eviction).
 func budgetsForPod(budgets []Budget, pod Pod) []Budget {
-	if pod.Finished() || pod.Phase == Pending {
+	if pod.IsFinished() || pod.Phase == Pending {
 		return nil
 	}
 	var list []Budget
@@ -53,8 +53,8 @@ func (b Budget) consumesDisruption(pod Pod) bool {
 	return ready || !b.UnhealthyAlways && (b.Healthy < b.Desired || b.Desired == 0)
 }
 
-func toBudgetStatuses(budgets []Budget) []BudgetView {
-	var list []BudgetView
+func toBudgetStatuses(budgets []Budget) []BudgetStatus {
+	var list []BudgetStatus
 	for _, b := range budgets {
 		list = append(list, b.toStatus())
 	}
@@ -62,7 +62,7 @@ func toBudgetStatuses(budgets []Budget) []BudgetView {
 }
 
 // describeOverlap describes the problem when several budgets cover one pod.
-func describeOverlap(budgets []BudgetView) string {
+func describeOverlap(budgets []BudgetStatus) string {
 	var names []string
 	for _, b := range budgets {
 		names = append(names, b.Name)
@@ -71,7 +71,7 @@ func describeOverlap(budgets []BudgetView) string {
 }
 
 // describeWithAdvice describes the budget. For a budget that never allows a disruption, the text includes the remedy.
-func (b BudgetView) describeWithAdvice() string {
+func (b BudgetStatus) describeWithAdvice() string {
 	if b.Never {
 		return b.String() + "; change the budget, add replicas, or give the namespace the rule delete with a reason"
 	}

@@ -16,7 +16,7 @@ const cordonAnnotation = "lifecycle.ncnkit.io/cordoned-by"
 const adminOwner = "an administrator"
 
 // Cordon marks a node as unschedulable, and records the owner of the cordon in the annotation lifecycle.ncnkit.io/cordoned-by. If
-// somebody else has cordoned the node, Cordon changes nothing, and returns nil. Options: [WithOwner], [WithTimeout], [WithPoll].
+// somebody else has cordoned the node, Cordon changes nothing, and returns nil. Options: [WithOwner], [WithTimeout], [WithPollInterval].
 //
 // Errors: Conflict when a later driver of the same run has cordoned the node, NotFound for an unknown node, Timeout when the
 // server could not be reached, and those of the API.

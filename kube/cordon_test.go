@@ -207,18 +207,18 @@ func TestOut(t *testing.T) {
 	c.nodes["ncn-w003"].Unschedulable = true
 	c.nodes["ncn-w004"].Conditions = readyCondition("Unknown")
 	c.nodes["ncn-w005"].Unschedulable, c.nodes["ncn-w005"].Conditions = true, nil
-	got, err := kube.Out(c)(t.Context())
+	got, err := kube.UnavailableNodes(c)(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff([]lifecycle.Outage{
-		{Host: "ncn-w002", By: "the night shift", Why: "cordoned"},
-		{Host: "ncn-w003", By: "an administrator", Why: "cordoned"},
-		{Host: "ncn-w004", Why: "Ready is Unknown: Kubelet says so"},
-		{Host: "ncn-w005", By: "an administrator", Why: "cordoned; the Ready condition is missing"},
+		{Host: "ncn-w002", By: "the night shift", Reason: "cordoned"},
+		{Host: "ncn-w003", By: "an administrator", Reason: "cordoned"},
+		{Host: "ncn-w004", Reason: "Ready is Unknown: Kubelet says so"},
+		{Host: "ncn-w005", By: "an administrator", Reason: "cordoned; the Ready condition is missing"},
 	}, got))
 	c.before = unavailableError
-	_, err = kube.Out(c)(t.Context())
+	_, err = kube.UnavailableNodes(c)(t.Context())
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	_, err = kube.Out(nil)(t.Context())
+	_, err = kube.UnavailableNodes(nil)(t.Context())
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -234,16 +234,16 @@ func TestReady(t *testing.T) {
 		time.AfterFunc(20*time.Second, func() { c.withLock(func() { c.before = nil }) })
 		time.AfterFunc(30*time.Second, func() { c.withLock(func() { c.nodes[here].Conditions = readyCondition("True") }) })
 		began := time.Now()
-		err := kube.Ready(t.Context(), c, here, kube.WithTimeout(5*time.Second))
+		err := kube.WaitReady(t.Context(), c, here, kube.WithTimeout(5*time.Second))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "its kubelet has not registered it yet")
-		require.NoError(t, kube.Ready(t.Context(), c, here))
+		require.NoError(t, kube.WaitReady(t.Context(), c, here))
 		require.LessOrEqual(t, time.Since(began), 33*time.Second)
 		c.nodes[here].Conditions = readyCondition("False")
-		err = kube.Ready(t.Context(), c, here, kube.WithTimeout(time.Minute))
+		err = kube.WaitReady(t.Context(), c, here, kube.WithTimeout(time.Minute))
 		require.ErrorContains(t, err, "Ready is False: Kubelet says so")
 		c.before = failOnVerb("node", errors.New("odd"))
-		require.ErrorContains(t, kube.Ready(t.Context(), c, here), "odd")
-		require.ErrorIs(t, kube.Ready(t.Context(), nil, here), lifecycle.Invalid)
+		require.ErrorContains(t, kube.WaitReady(t.Context(), c, here), "odd")
+		require.ErrorIs(t, kube.WaitReady(t.Context(), nil, here), lifecycle.Invalid)
 	})
 }

@@ -34,7 +34,7 @@ func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
-	if err := o.policy.Check(); err != nil {
+	if err := o.policy.Validate(); err != nil {
 		return lifecycle.Wrap(err, op, node)
 	}
 	d := newDrainer(api, node, o)
@@ -116,7 +116,7 @@ func (d *drainer) checkPodsAndCordon(ctx context.Context) (version string, err e
 	for _, p := range list.Pods {
 		d.trackPod(p)
 		if t := d.pods[p.UID]; t != nil && t.state == stateRefused {
-			bad = append(bad, PodForecast{Pod: p.Ref(), Owner: controllerName(p), Why: t.lastErr.Error()})
+			bad = append(bad, PodForecast{Pod: p.Ref(), Owner: controllerName(p), Reason: t.lastErr.Error()})
 		}
 	}
 	if len(bad) > 0 {

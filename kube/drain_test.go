@@ -77,15 +77,15 @@ func TestDrainEmptiesTheNode(t *testing.T) {
 
 // Drain treats every pod as kubectl drain does, except where documented.
 func TestFates(t *testing.T) {
-	const evict, skip, wait, refuse = kube.FateEvict, kube.FateSkip, kube.FateWait, kube.FateRefuse
+	const evict, skip, wait, refuse = kube.BehaviorEvict, kube.BehaviorSkip, kube.BehaviorWait, kube.BehaviorRefuse
 	local := kube.WithPolicy(kube.Policy{EmptyDir: true})
 	rule := func(a kube.Action) kube.Option {
-		return withNamespaceRules(map[string]kube.Rule{"shop": {Action: a, Because: "ops says so"}})
+		return withNamespaceRules(map[string]kube.Rule{"shop": {Action: a, Reason: "ops says so"}})
 	}
 	for name, row := range map[string]struct {
 		pod  kube.Pod
 		opt  kube.Option
-		want kube.Fate
+		want kube.DrainBehavior
 	}{
 		"replica":                     {newTestPod("shop/a", "ReplicaSet/a"), nil, evict},
 		"replica of a stateful set":   {newTestPod("shop/a", "StatefulSet/a"), nil, evict},
@@ -192,8 +192,8 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 		s := assertStuckError(t, err, lifecycle.Timeout)
 		want := []kube.Blocker{{
 			Pod: kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"}, Owner: "StatefulSet/db", Since: began,
-			Why:     "budget db never allows a disruption: it needs 2 healthy of 2 pods; change the budget, add replicas, or give the namespace the rule delete with a reason",
-			Budgets: []kube.BudgetView{{Name: "db", Healthy: 2, Desired: 2, Expected: 2, Never: true}},
+			Reason:  "budget db never allows a disruption: it needs 2 healthy of 2 pods; change the budget, add replicas, or give the namespace the rule delete with a reason",
+			Budgets: []kube.BudgetStatus{{Name: "db", Healthy: 2, Desired: 2, Expected: 2, Never: true}},
 		}}
 		require.Empty(t, cmp.Diff(want, s.Blockers))
 		require.ErrorContains(t, err, "shop/db-0 (StatefulSet/db): budget db never allows a disruption: it needs 2 healthy of 2 pods")
@@ -242,7 +242,7 @@ func TestTwoBudgetsOverOnePod(t *testing.T) {
 		c.budgets = []kube.Budget{newTestBudget("one", "web", 5, 9, 4, 9), newTestBudget("two", "web", 5, 9, 4, 9)}
 		s := assertStuckError(t, kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute)), lifecycle.Timeout)
 		require.Len(t, s.Blockers, 2)
-		require.Equal(t, "budgets one and two cover the same pod, so the server refuses every eviction: change their selectors", s.Blockers[0].Why)
+		require.Equal(t, "budgets one and two cover the same pod, so the server refuses every eviction: change their selectors", s.Blockers[0].Reason)
 		require.Len(t, s.Blockers[0].Budgets, 2)
 		assertCordoned(t, c, false)
 	})
@@ -253,7 +253,7 @@ func TestDeleteRule(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...).addPods(newTestPod("shop/db-0", "StatefulSet/db"), newTestPod("kept/db-0", "StatefulSet/db"))
 		c.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
 		require.NoError(t, kube.Drain(t.Context(), c, here, withNamespaceRules(map[string]kube.Rule{
-			"shop": {Action: kube.Delete, Because: "CHG-4711"}, "kept": {Action: kube.Skip},
+			"shop": {Action: kube.Delete, Reason: "CHG-4711"}, "kept": {Action: kube.Skip},
 		})))
 		require.Equal(t, []string{"kept/db-0"}, c.remainingPodNames())
 		require.Equal(t, 1, c.countCalls("delete"), "only what a budget blocks is deleted: %v", c.calls)
@@ -497,14 +497,14 @@ func TestFinalizer(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db", addFinalizer))
 		var why []string
-		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(3*time.Minute), kube.WithProof(alwaysPoweredOff), kube.WithProgress(func(p kube.Progress) {
+		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(3*time.Minute), kube.WithPowerOffProof(alwaysPoweredOff), kube.WithProgress(func(p kube.Progress) {
 			for _, b := range p.Blockers {
-				why = append(why, b.Why)
+				why = append(why, b.Reason)
 			}
 		}))
 		s := assertStuckError(t, err, lifecycle.Timeout)
-		require.Equal(t, "the pod's finalizers are not done (example.com/volume): find out what they wait for", s.Blockers[0].Why)
-		require.Contains(t, why, s.Blockers[0].Why, "it is told before the deadline too")
+		require.Equal(t, "the pod's finalizers are not done (example.com/volume): find out what they wait for", s.Blockers[0].Reason)
+		require.Contains(t, why, s.Blockers[0].Reason, "it is told before the deadline too")
 		require.Empty(t, c.zero, "the node is ready")
 		assertCordoned(t, c, false)
 	})
@@ -545,7 +545,7 @@ func TestNoDuplicates(t *testing.T) {
 				})
 				opts := []kube.Option{kube.WithTimeout(4 * time.Minute)}
 				if row.proof != nil {
-					opts = append(opts, kube.WithProof(row.proof))
+					opts = append(opts, kube.WithPowerOffProof(row.proof))
 				}
 				began := time.Now()
 				err := kube.Drain(t.Context(), c, here, opts...)
@@ -556,7 +556,7 @@ func TestNoDuplicates(t *testing.T) {
 					return
 				}
 				require.Empty(t, c.zero)
-				require.Contains(t, assertStuckError(t, err, lifecycle.Timeout).Blockers[0].Why, row.why)
+				require.Contains(t, assertStuckError(t, err, lifecycle.Timeout).Blockers[0].Reason, row.why)
 			})
 		})
 	}
@@ -568,7 +568,7 @@ func TestProofIsAskedOncePerPoll(t *testing.T) {
 		c.dead = true
 		c.nodes[here].Conditions = readyCondition("Unknown")
 		asked := 0
-		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute), kube.WithProof(func(context.Context) (bool, error) {
+		err := kube.Drain(t.Context(), c, here, kube.WithTimeout(time.Minute), kube.WithPowerOffProof(func(context.Context) (bool, error) {
 			asked++
 			return false, nil
 		}))
@@ -672,7 +672,7 @@ func TestLatePod(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := late(newTestPod("shop/late", ""))
 		err := kube.Drain(t.Context(), c, here)
-		require.Contains(t, assertStuckError(t, err, lifecycle.Timeout).Blockers[0].Why, "it has no controller")
+		require.Contains(t, assertStuckError(t, err, lifecycle.Timeout).Blockers[0].Reason, "it has no controller")
 		require.Equal(t, []string{"shop/late"}, c.remainingPodNames())
 		assertCordoned(t, c, false)
 	})
@@ -715,7 +715,7 @@ func TestDaemonThatFailsMeanwhile(t *testing.T) {
 		require.Equal(t, []string{"kube-system/agent"}, c.remainingPodNames())
 		p, err := kube.Predict(t.Context(), c, here)
 		require.NoError(t, err)
-		require.Empty(t, p.Left())
+		require.Empty(t, p.RemainingPods())
 	})
 }
 
@@ -746,8 +746,8 @@ func TestPodThatToleratesTheCordon(t *testing.T) {
 		require.Len(t, c.remainingPodNames(), 1)
 		p, err := kube.Predict(t.Context(), c, here)
 		require.NoError(t, err)
-		require.Empty(t, p.Left())
-		require.False(t, p.Empty(), "the next drain evicts it once, too")
+		require.Empty(t, p.RemainingPods())
+		require.False(t, p.IsEmpty(), "the next drain evicts it once, too")
 	})
 }
 
@@ -914,7 +914,7 @@ func TestOldProofCountsForNothing(t *testing.T) {
 		off := true
 		time.AfterFunc(15*time.Second, func() { c.withLock(func() { off = false }) })
 		time.AfterFunc(25*time.Second, func() { <-c.slots })
-		err := kube.Drain(t.Context(), limitedAPI{c}, here, kube.WithTimeout(2*time.Minute), kube.WithProof(func(context.Context) (is bool, err error) {
+		err := kube.Drain(t.Context(), limitedAPI{c}, here, kube.WithTimeout(2*time.Minute), kube.WithPowerOffProof(func(context.Context) (is bool, err error) {
 			c.withLock(func() { is = off })
 			return is, nil
 		}))

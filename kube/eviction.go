@@ -67,14 +67,14 @@ func (d *drainer) trackPod(p Pod) {
 	}
 	fate, why := d.policy.classifyPod(p)
 	if wouldReturnAfterEviction(p, d.cordonedNode) {
-		fate = FateSkip
+		fate = BehaviorSkip
 	}
-	if fate == FateSkip {
+	if fate == BehaviorSkip {
 		d.skipped[p.UID] = true
 		return
 	}
 	t := &podEviction{pod: p, since: time.Now()}
-	if fate == FateRefuse {
+	if fate == BehaviorRefuse {
 		t.state, t.lastErr = stateRefused, errors.New(why)
 	}
 	t.updatePod(p)
@@ -95,7 +95,7 @@ func (t *podEviction) updatePod(p Pod) {
 			t.state = stateTerminating
 		}
 	}
-	if t.state == stateRefused && p.Finished() {
+	if t.state == stateRefused && p.IsFinished() {
 		t.state, t.lastErr = stateWaiting, nil
 	}
 	if changed && t.state == stateWaiting {
@@ -203,7 +203,7 @@ func (t *podEviction) scheduleRetry(err error, after time.Duration) {
 }
 
 func (d *drainer) handleBlockedEviction(t *podEviction, err *BlockedError) {
-	after := max(d.retryDelay(t.tries), err.After)
+	after := max(d.retryDelay(t.tries), err.RetryAfter)
 	if d.policy.ruleForNamespace(t.pod.Namespace).Action == Delete {
 		t.method, after = methodDelete, 0
 	}

@@ -33,7 +33,7 @@ func ExampleDrain() {
 func ExampleStuckError() {
 	api := newExampleCluster()
 	api.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
-	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithTimeout(time.Second), kube.WithPoll(10*time.Millisecond))
+	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithTimeout(time.Second), kube.WithPollInterval(10*time.Millisecond))
 	stuck := (*kube.StuckError)(nil)
 	if errors.As(err, &stuck) {
 		for _, b := range stuck.Blockers {
@@ -51,7 +51,7 @@ func ExampleWithPolicy() {
 	api.addPods(newTestPod("ci/job-7", "", addEmptyDirs))
 	err := kube.Drain(context.Background(), api, "ncn-w001", kube.WithPolicy(kube.Policy{
 		EmptyDir:   true,
-		Namespaces: map[string]kube.Rule{"ci": {Action: kube.Delete, Because: "jobs are started again (CHG-4711)"}},
+		Namespaces: map[string]kube.Rule{"ci": {Action: kube.Delete, Reason: "jobs are started again (CHG-4711)"}},
 	}))
 	fmt.Println(err, api.remainingPodNames())
 	// Output: <nil> [kube-system/agent]
@@ -98,43 +98,43 @@ func ExampleRejoin() {
 	ctx, api := context.Background(), newExampleCluster()
 	api.nodes["ncn-w001"].Labels = map[string]string{"rack": "x3000"}
 
-	memory, err := kube.Remember(ctx, api, "ncn-w001") // keep it: as JSON in a plan's facts, say
+	memory, err := kube.SnapshotNode(ctx, api, "ncn-w001") // keep it: as JSON in a plan's facts, say
 	if err == nil {
 		err = kube.Drain(ctx, api, "ncn-w001")
 	}
 	if err == nil {
-		err = kube.Remove(ctx, api, memory)
+		err = kube.RemoveNode(ctx, api, memory)
 	}
 	registerNode(api, "True") // meanwhile the machine is wiped, boots, and joins
 	if err == nil {
 		err = kube.Rejoin(ctx, api, memory)
 	}
-	ok, _, _ := kube.Rejoined(ctx, api, memory)
+	ok, _, _ := kube.HasRejoined(ctx, api, memory)
 	fmt.Println(err, ok, api.getNode("ncn-w001").Labels["rack"])
 	// Output: <nil> true x3000
 }
 
-func ExampleRemove() {
+func ExampleRemoveNode() {
 	ctx, api := context.Background(), newExampleCluster()
-	memory, _ := kube.Remember(ctx, api, "ncn-w001")
-	fmt.Println(errors.Is(kube.Remove(ctx, api, memory), lifecycle.Precondition)) // db-0 runs
-	off := func(context.Context) (bool, error) { return true, nil }               // what the BMC says
-	fmt.Println(kube.Remove(ctx, api, memory, kube.WithProof(off)))
+	memory, _ := kube.SnapshotNode(ctx, api, "ncn-w001")
+	fmt.Println(errors.Is(kube.RemoveNode(ctx, api, memory), lifecycle.Precondition)) // db-0 runs
+	off := func(context.Context) (bool, error) { return true, nil }                   // what the BMC says
+	fmt.Println(kube.RemoveNode(ctx, api, memory, kube.WithPowerOffProof(off)))
 	// Output:
 	// true
 	// <nil>
 }
 
-func ExampleReady() {
-	fmt.Println(kube.Ready(context.Background(), newExampleCluster(), "ncn-w001", kube.WithTimeout(10*time.Minute)))
+func ExampleWaitReady() {
+	fmt.Println(kube.WaitReady(context.Background(), newExampleCluster(), "ncn-w001", kube.WithTimeout(10*time.Minute)))
 	// Output: <nil>
 }
 
-func ExampleOut() {
+func ExampleUnavailableNodes() {
 	api := newExampleCluster()
 	api.nodes["ncn-w002"].Unschedulable = true
-	rollout := rollout.Rollout{Out: kube.Out(api)}
-	out, err := rollout.Out(context.Background())
+	rollout := rollout.Rollout{Unavailable: kube.UnavailableNodes(api)}
+	out, err := rollout.Unavailable(context.Background())
 	fmt.Println(out, err)
 	// Output: [ncn-w002 (cordoned by an administrator)] <nil>
 }

@@ -10,36 +10,36 @@ import (
 )
 
 // DrainBehavior is the action that a drain takes for a pod.
-type Fate string
+type DrainBehavior string
 
 // The drain behaviors.
 const (
-	FateEvict  Fate = "evict"
-	FateSkip   Fate = "skip"   // the pod stays
-	FateWait   Fate = "wait"   // the pod is being deleted already
-	FateDelete Fate = "delete" // delete if a disruption budget blocks the eviction, as the policy permits
-	FateRefuse Fate = "refuse" // the drain does not begin
+	BehaviorEvict  DrainBehavior = "evict"
+	BehaviorSkip   DrainBehavior = "skip"   // the pod stays
+	BehaviorWait   DrainBehavior = "wait"   // the pod is being deleted already
+	BehaviorDelete DrainBehavior = "delete" // delete if a disruption budget blocks the eviction, as the policy permits
+	BehaviorRefuse DrainBehavior = "refuse" // the drain does not begin
 )
 
 // classifyPod returns the drain behavior for a pod, and the reason. The order is that of kubectl's filters, with two exceptions: pods in a namespace that the policy skips, and pods that are already being deleted, are never refused.
-func (p Policy) classifyPod(pod Pod) (Fate, string) {
+func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	rule := p.ruleForNamespace(pod.Namespace)
 	switch {
-	case isDaemonSetPod(pod) && !pod.Finished():
-		return FateSkip, "it belongs to a DaemonSet, whose pods run on cordoned nodes too"
-	case pod.Mirror():
-		return FateSkip, "it is a static pod, which only its kubelet can stop"
+	case isDaemonSetPod(pod) && !pod.IsFinished():
+		return BehaviorSkip, "it belongs to a DaemonSet, whose pods run on cordoned nodes too"
+	case pod.IsMirror():
+		return BehaviorSkip, "it is a static pod, which only its kubelet can stop"
 	case rule.Action == Skip:
-		return FateSkip, "the policy leaves namespace " + pod.Namespace + " alone"
+		return BehaviorSkip, "the policy leaves namespace " + pod.Namespace + " alone"
 	case !pod.Deleting.IsZero():
-		return FateWait, "it is already being deleted"
-	case pod.Finished():
-		return FateEvict, "it has finished"
+		return BehaviorWait, "it is already being deleted"
+	case pod.IsFinished():
+		return BehaviorEvict, "it has finished"
 	}
 	if why := p.refusalReason(pod); why != "" {
-		return FateRefuse, why
+		return BehaviorRefuse, why
 	}
-	return FateEvict, ""
+	return BehaviorEvict, ""
 }
 
 // refusalReason returns why a running pod must not be evicted, and what to do next, or "".
@@ -98,7 +98,7 @@ func controllerName(pod Pod) string {
 func refusedPodsError(pods []PodForecast) error {
 	var text []string
 	for _, f := range pods {
-		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Why))
+		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Reason))
 	}
 	return lifecycle.Errorf(lifecycle.Precondition, "", "", "not drained (nothing was changed), because of %d of its pods: %s", len(pods), strings.Join(text, "; "))
 }

@@ -83,7 +83,7 @@ func TestHeartbeatFollowsTheKubelet(t *testing.T) {
 		w.Kubernetes().StopKubelet(here)
 		time.Sleep(30 * time.Second)
 		require.Equal(t, 35*time.Second, age())
-		w.Machine(here).CameUp("boot-2", "", false)
+		w.Machine(here).ReportUp("boot-2", "", false)
 		require.Equal(t, 35*time.Second, age())
 		time.Sleep(time.Minute)
 		require.Less(t, age(), 10*time.Second)
@@ -135,7 +135,7 @@ func TestSkipStrandedPods(t *testing.T) {
 		require.InDelta(t, slow.Grace, time.Since(began), float64(5*time.Second))
 		p, err := kube.Predict(ctx, api, here, kube.SkipStrandedPods())
 		require.NoError(t, err)
-		require.True(t, p.Empty())
+		require.True(t, p.IsEmpty())
 		require.ErrorIs(t, kube.Drain(ctx, api, here), lifecycle.Timeout, "the objects are kept")
 	})
 }
@@ -144,7 +144,7 @@ func TestPodOfAReportingKubeletIsNotStranded(t *testing.T) {
 	for _, ready := range []string{"True", "False"} {
 		withFakeCluster(t, func(t *testing.T, w *fakes.Cluster) {
 			k := w.Kubernetes()
-			k.Stuck(k.AddPod(newTestPod("db/a", "StatefulSet/db")).Ref(), "example.com/keep")
+			k.SetFinalizers(k.AddPod(newTestPod("db/a", "StatefulSet/db")).Ref(), "example.com/keep")
 			k.ChangeNode(here, func(n *kube.Node) { n.Conditions = readyCondition(ready) })
 			require.ErrorIs(t, kube.Drain(t.Context(), w.Kube(), here, kube.SkipStrandedPods()), lifecycle.Timeout)
 		})

@@ -60,7 +60,7 @@ func newOptions(ctx context.Context, opts []Option, timeout time.Duration) optio
 // lose data are refused.
 func WithPolicy(p Policy) Option { return func(o *options) { o.policy = p } }
 
-// WithTimeout sets the deadline of the whole call. Default: 15 minutes for [Drain], [Rejoin] and [Ready], one minute for the
+// WithTimeout sets the deadline of the whole call. Default: 15 minutes for [Drain], [Rejoin] and [WaitReady], one minute for the
 // others. Values of 0 or less are ignored.
 func WithTimeout(d time.Duration) Option {
 	return func(o *options) {
@@ -70,9 +70,9 @@ func WithTimeout(d time.Duration) Option {
 	}
 }
 
-// WithPoll sets the polling interval for state that has no watch, and for progress reports. Default: 2 seconds. Values of 0
+// WithPollInterval sets the polling interval for state that has no watch, and for progress reports. Default: 2 seconds. Values of 0
 // or less are ignored.
-func WithPoll(d time.Duration) Option {
+func WithPollInterval(d time.Duration) Option {
 	return func(o *options) {
 		if d > 0 {
 			o.poll = d
@@ -104,7 +104,7 @@ func WithOwner(owner string) Option {
 func WithProgress(f func(Progress)) Option { return func(o *options) { o.progress = f } }
 
 // WithPowerOffProof sets a function that reports whether the machine is proven to be off, for example by its BMC. Two actions require that off returns true: [Drain] force-deletes terminating pods from a node that is not ready, and [RemoveNode] removes a node that still has StatefulSet pods. off is called at most once per polling interval, and must return within 30 seconds.
-func WithProof(off func(context.Context) (bool, error)) Option {
+func WithPowerOffProof(off func(context.Context) (bool, error)) Option {
 	return func(o *options) { o.proof = off }
 }
 

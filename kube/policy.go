@@ -22,7 +22,7 @@ type Policy struct {
 type Rule struct {
 	Action Action `json:"action,omitempty"`
 	// Reason records who permits the action, and why. The action Delete requires a Reason. Its JSON key is "because".
-	Because string `json:"because,omitempty"`
+	Reason string `json:"because,omitempty"`
 }
 
 // Action selects how a drain treats the pods of a namespace.
@@ -57,7 +57,7 @@ func (p Policy) gracePeriod() *time.Duration {
 }
 
 // Validate returns an Invalid error if the policy has an unknown action, the action Delete without a Reason, or a grace period below one second.
-func (p Policy) Check() error {
+func (p Policy) Validate() error {
 	const op = "kube.Policy"
 	if p.GraceSeconds != nil && *p.GraceSeconds < 1 {
 		return lifecycle.Errorf(lifecycle.Invalid, op, "",
@@ -76,7 +76,7 @@ func (p Policy) Check() error {
 
 func (r Rule) validate(whose string) error {
 	switch {
-	case r.Action == Delete && r.Because == "":
+	case r.Action == Delete && r.Reason == "":
 		return fmt.Errorf("%s deletes pods in spite of their disruption budgets: give the reason in because: %w", whose, lifecycle.Invalid)
 	case r.Action != Wait && r.Action != Skip && r.Action != Delete:
 		return fmt.Errorf("%s has the action %q: want none, skip or delete: %w", whose, r.Action, lifecycle.Invalid)

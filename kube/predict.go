@@ -19,34 +19,34 @@ type Prediction struct {
 
 // PodForecast describes what a drain would do with one pod.
 type PodForecast struct {
-	Pod       PodRef       `json:"pod"`
-	Owner     string       `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
-	Action    Fate         `json:"action"`
-	Why       string       `json:"why,omitempty"`
-	Blocked   bool         `json:"blocked,omitempty"`   // the budgets do not allow evicting this pod along with the node's other pods
-	Budgets   []BudgetView `json:"budgets,omitempty"`   // the budgets that cover the pod
-	LocalData []string     `json:"localData,omitempty"` // emptyDir volumes, whose data would be lost
-	Returns   bool         `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
+	Pod       PodRef         `json:"pod"`
+	Owner     string         `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
+	Action    DrainBehavior  `json:"action"`
+	Reason    string         `json:"why,omitempty"`
+	Blocked   bool           `json:"blocked,omitempty"`   // the budgets do not allow evicting this pod along with the node's other pods
+	Budgets   []BudgetStatus `json:"budgets,omitempty"`   // the budgets that cover the pod
+	LocalData []string       `json:"localData,omitempty"` // emptyDir volumes, whose data would be lost
+	Returns   bool           `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
 }
 
-// Blocked returns the pods that have to wait for their budgets.
-func (p *Prediction) Blocked() []PodForecast {
+// BlockedPods returns the pods that have to wait for their budgets.
+func (p *Prediction) BlockedPods() []PodForecast {
 	return p.filterPods(func(f PodForecast) bool { return f.Blocked })
 }
 
-// Refused returns the pods that would prevent a drain.
-func (p *Prediction) Refused() []PodForecast {
-	return p.filterPods(func(f PodForecast) bool { return f.Action == FateRefuse })
+// RefusedPods returns the pods that would prevent a drain.
+func (p *Prediction) RefusedPods() []PodForecast {
+	return p.filterPods(func(f PodForecast) bool { return f.Action == BehaviorRefuse })
 }
 
-// Empty reports whether no pod is left for a drain to evict or to wait for.
-func (p *Prediction) Empty() bool {
-	return len(p.filterPods(func(f PodForecast) bool { return f.Action != FateSkip })) == 0
+// IsEmpty reports whether no pod is left for a drain to evict or to wait for.
+func (p *Prediction) IsEmpty() bool {
+	return len(p.filterPods(func(f PodForecast) bool { return f.Action != BehaviorSkip })) == 0
 }
 
 // RemainingPods returns the pods that a drain would still have to remove from the node.
-func (p *Prediction) Left() []PodForecast {
-	return p.filterPods(func(f PodForecast) bool { return f.Action != FateSkip && !f.Returns })
+func (p *Prediction) RemainingPods() []PodForecast {
+	return p.filterPods(func(f PodForecast) bool { return f.Action != BehaviorSkip && !f.Returns })
 }
 
 func (p *Prediction) filterPods(f func(PodForecast) bool) []PodForecast {
@@ -55,14 +55,14 @@ func (p *Prediction) filterPods(f func(PodForecast) bool) []PodForecast {
 
 // Err returns the error with which [Drain] would refuse the node now, of kind Precondition, or nil.
 func (p *Prediction) Err() error {
-	if list := p.Refused(); len(list) > 0 {
+	if list := p.RefusedPods(); len(list) > 0 {
 		return lifecycle.Wrap(refusedPodsError(list), "kube.Predict", p.Node)
 	}
 	return nil
 }
 
 // Predict tells what [Drain] would do with each pod of a node: which pods would be refused, which would have to wait for their
-// disruption budgets, and which would lose local data. Predict only reads. Options: [WithPolicy], [WithTimeout], [WithPoll],
+// disruption budgets, and which would lose local data. Predict only reads. Options: [WithPolicy], [WithTimeout], [WithPollInterval],
 // [SkipStrandedPods].
 //
 // A budget is reported as blocking when it currently allows fewer disruptions than it covers pods on this node. The drain may
@@ -76,7 +76,7 @@ func Predict(ctx context.Context, api API, node string, opts ...Option) (*Predic
 		return nil, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
-	if err := o.policy.Check(); err != nil {
+	if err := o.policy.Validate(); err != nil {
 		return nil, lifecycle.Wrap(err, op, node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
@@ -104,14 +104,14 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 	}
 	for _, pod := range pods {
 		f := PodForecast{Pod: pod.Ref(), Owner: controllerName(pod)}
-		f.Action, f.Why = o.policy.classifyPod(pod)
-		if f.Action == FateWait && o.isStranded(pod, n) {
-			f.Action, f.Why = FateSkip, "its grace period is over, and its kubelet has stopped reporting"
+		f.Action, f.Reason = o.policy.classifyPod(pod)
+		if f.Action == BehaviorWait && o.isStranded(pod, n) {
+			f.Action, f.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
 		}
-		if f.Returns = f.Action != FateSkip && wouldReturnAfterEviction(pod, n); f.Returns && f.Why == "" {
-			f.Why = "the pod tolerates the cordon, and would come back"
+		if f.Returns = f.Action != BehaviorSkip && wouldReturnAfterEviction(pod, n); f.Returns && f.Reason == "" {
+			f.Reason = "the pod tolerates the cordon, and would come back"
 		}
-		if f.Action != FateSkip && !pod.Finished() {
+		if f.Action != BehaviorSkip && !pod.IsFinished() {
 			f.LocalData = pod.EmptyDirs
 		}
 		p.Pods = append(p.Pods, f)
@@ -125,7 +125,7 @@ func (p *Prediction) applyBudgets(ctx context.Context, api Pods, pods []Pod, o o
 	cover := make([][]Budget, len(pods))
 	wants := map[string]int{} // by namespace/name of the budget: disruptions
 	for i, pod := range pods {
-		if p.Pods[i].Action != FateEvict && p.Pods[i].Action != FateRefuse {
+		if p.Pods[i].Action != BehaviorEvict && p.Pods[i].Action != BehaviorRefuse {
 			continue
 		}
 		ns := pod.Namespace
@@ -151,22 +151,22 @@ func (p *Prediction) applyBudgets(ctx context.Context, api Pods, pods []Pod, o o
 
 func (f *PodForecast) applyBudgets(pod Pod, cover []Budget, wants map[string]int, policy Policy) {
 	f.Budgets = toBudgetStatuses(cover)
-	if f.Action != FateEvict {
+	if f.Action != BehaviorEvict {
 		return
 	}
 	switch {
 	case len(cover) > 1:
-		f.Blocked, f.Why = true, describeOverlap(f.Budgets)
+		f.Blocked, f.Reason = true, describeOverlap(f.Budgets)
 	case len(cover) == 1 && cover[0].consumesDisruption(pod):
 		if n := wants[pod.Namespace+"/"+cover[0].Name]; cover[0].Allowed < n {
-			f.Blocked, f.Why = true, f.Budgets[0].describeWithAdvice()
+			f.Blocked, f.Reason = true, f.Budgets[0].describeWithAdvice()
 			if n > 1 {
-				f.Why = fmt.Sprintf("%d pods of this node are covered by one budget: %s", n, f.Why)
+				f.Reason = fmt.Sprintf("%d pods of this node are covered by one budget: %s", n, f.Reason)
 			}
 		}
 	}
 	if rule := policy.ruleForNamespace(pod.Namespace); f.Blocked && rule.Action == Delete {
-		f.Action, f.Blocked = FateDelete, false
-		f.Why += "; the pod is deleted anyway, because: " + rule.Because
+		f.Action, f.Blocked = BehaviorDelete, false
+		f.Reason += "; the pod is deleted anyway, because: " + rule.Reason
 	}
 }

@@ -25,22 +25,22 @@ func TestPredict(t *testing.T) {
 	c.calls = nil
 	got, err := kube.Predict(t.Context(), c, here, kube.WithPolicy(kube.Policy{EmptyDir: true}))
 	require.NoError(t, err)
-	db := []kube.BudgetView{{Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}
+	db := []kube.BudgetStatus{{Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}
 	ref := func(name string) kube.PodRef { return newTestPod(name, "").Ref() }
 	why := "2 pods of this node are covered by one budget: budget db allows 1 now: it needs 2 healthy of 3 pods and has 3"
 	require.Empty(t, cmp.Diff(&kube.Prediction{
 		Node: here, Cordoned: true, CordonedBy: "r-9",
 		Pods: []kube.PodForecast{
-			{Pod: ref("agents/agent"), Owner: "DaemonSet/agent", Action: kube.FateSkip, Why: "it belongs to a DaemonSet, whose pods run on cordoned nodes too"},
-			{Pod: ref("shop/cache-1"), Owner: "ReplicaSet/cache", Action: kube.FateEvict, LocalData: []string{"cache", "tmp"}},
-			{Pod: ref("shop/db-0"), Owner: "StatefulSet/db", Action: kube.FateEvict, Why: why, Blocked: true, Budgets: db},
-			{Pod: ref("shop/db-1"), Owner: "StatefulSet/db", Action: kube.FateEvict, Why: why, Blocked: true, Budgets: db},
-			{Pod: ref("shop/lone"), Action: kube.FateRefuse, Why: "it has no controller that would make it again: delete it yourself, or give namespace shop the rule delete with a reason"},
+			{Pod: ref("agents/agent"), Owner: "DaemonSet/agent", Action: kube.BehaviorSkip, Reason: "it belongs to a DaemonSet, whose pods run on cordoned nodes too"},
+			{Pod: ref("shop/cache-1"), Owner: "ReplicaSet/cache", Action: kube.BehaviorEvict, LocalData: []string{"cache", "tmp"}},
+			{Pod: ref("shop/db-0"), Owner: "StatefulSet/db", Action: kube.BehaviorEvict, Reason: why, Blocked: true, Budgets: db},
+			{Pod: ref("shop/db-1"), Owner: "StatefulSet/db", Action: kube.BehaviorEvict, Reason: why, Blocked: true, Budgets: db},
+			{Pod: ref("shop/lone"), Action: kube.BehaviorRefuse, Reason: "it has no controller that would make it again: delete it yourself, or give namespace shop the rule delete with a reason"},
 		},
 	}, got))
 	require.Empty(t, cmp.Diff([]string{"node ncn-w001", "pods ncn-w001", "budgets shop"}, c.calls))
-	require.Len(t, got.Blocked(), 2)
-	require.Len(t, got.Refused(), 1)
+	require.Len(t, got.BlockedPods(), 2)
+	require.Len(t, got.RefusedPods(), 1)
 	require.ErrorIs(t, got.Err(), lifecycle.Precondition)
 	require.ErrorContains(t, got.Err(), "shop/lone: it has no controller")
 }
@@ -56,34 +56,34 @@ func TestPredictBudgets(t *testing.T) {
 	nothing.Selector = nil
 	all := newTestBudget("db", "db", 0, 3, 2, 3)
 	all.Selector = &kube.Selector{}
-	rule := map[string]kube.Rule{"shop": {Action: kube.Delete, Because: "CHG-1"}}
+	rule := map[string]kube.Rule{"shop": {Action: kube.Delete, Reason: "CHG-1"}}
 	for name, row := range map[string]struct {
 		more    func(*kube.Pod)
 		budgets []kube.Budget
 		rules   map[string]kube.Rule
 		blocked bool
-		action  kube.Fate
+		action  kube.DrainBehavior
 		never   bool
 	}{
-		"none":                     {nil, nil, nil, false, kube.FateEvict, false},
-		"allowed":                  {nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), nil, false, kube.FateEvict, false},
-		"not now":                  {nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, true, kube.FateEvict, false},
-		"never":                    {nil, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, true, kube.FateEvict, true},
-		"other pods":               {nil, one(newTestBudget("db", "web", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
-		"other namespace":          {nil, one(elsewhereNS), nil, false, kube.FateEvict, false},
-		"selects nothing":          {nil, one(nothing), nil, false, kube.FateEvict, false},
-		"selects everything":       {nil, one(all), nil, true, kube.FateEvict, false},
-		"not begun":                {pending, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
-		"finished":                 {markSucceeded, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateEvict, false},
-		"sick, others are well":    {markNotReady, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, false, kube.FateEvict, false},
-		"sick, others are not":     {markNotReady, one(newTestBudget("db", "db", 0, 1, 2, 3)), nil, true, kube.FateEvict, false},
-		"sick, always allowed":     {markNotReady, one(always), nil, false, kube.FateEvict, false},
-		"well, sick ones may":      {nil, one(always), nil, true, kube.FateEvict, false},
-		"two":                      {nil, []kube.Budget{newTestBudget("db", "db", 9, 3, 1, 3), newTestBudget("d2", "db", 9, 3, 1, 3)}, nil, true, kube.FateEvict, false},
-		"blocked, to be deleted":   {nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), rule, false, kube.FateDelete, false},
-		"allowed, need not be":     {nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), rule, false, kube.FateEvict, false},
-		"terminating already":      {markDeleting, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.FateWait, false},
-		"two of which one matches": {nil, []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("d2", "x", 0, 3, 3, 3)}, nil, false, kube.FateEvict, false},
+		"none":                     {nil, nil, nil, false, kube.BehaviorEvict, false},
+		"allowed":                  {nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), nil, false, kube.BehaviorEvict, false},
+		"not now":                  {nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, true, kube.BehaviorEvict, false},
+		"never":                    {nil, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, true, kube.BehaviorEvict, true},
+		"other pods":               {nil, one(newTestBudget("db", "web", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false},
+		"other namespace":          {nil, one(elsewhereNS), nil, false, kube.BehaviorEvict, false},
+		"selects nothing":          {nil, one(nothing), nil, false, kube.BehaviorEvict, false},
+		"selects everything":       {nil, one(all), nil, true, kube.BehaviorEvict, false},
+		"not begun":                {pending, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false},
+		"finished":                 {markSucceeded, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorEvict, false},
+		"sick, others are well":    {markNotReady, one(newTestBudget("db", "db", 0, 2, 2, 3)), nil, false, kube.BehaviorEvict, false},
+		"sick, others are not":     {markNotReady, one(newTestBudget("db", "db", 0, 1, 2, 3)), nil, true, kube.BehaviorEvict, false},
+		"sick, always allowed":     {markNotReady, one(always), nil, false, kube.BehaviorEvict, false},
+		"well, sick ones may":      {nil, one(always), nil, true, kube.BehaviorEvict, false},
+		"two":                      {nil, []kube.Budget{newTestBudget("db", "db", 9, 3, 1, 3), newTestBudget("d2", "db", 9, 3, 1, 3)}, nil, true, kube.BehaviorEvict, false},
+		"blocked, to be deleted":   {nil, one(newTestBudget("db", "db", 0, 2, 2, 3)), rule, false, kube.BehaviorDelete, false},
+		"allowed, need not be":     {nil, one(newTestBudget("db", "db", 1, 3, 2, 3)), rule, false, kube.BehaviorEvict, false},
+		"terminating already":      {markDeleting, one(newTestBudget("db", "db", 0, 3, 3, 3)), nil, false, kube.BehaviorWait, false},
+		"two of which one matches": {nil, []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("d2", "x", 0, 3, 3, 3)}, nil, false, kube.BehaviorEvict, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newTestPod("shop/db-0", "StatefulSet/db")
@@ -95,11 +95,11 @@ func TestPredictBudgets(t *testing.T) {
 			got, err := kube.Predict(t.Context(), c, here, withNamespaceRules(row.rules))
 			require.NoError(t, err)
 			f := got.Pods[0]
-			require.Equal(t, row.blocked, f.Blocked, f.Why)
+			require.Equal(t, row.blocked, f.Blocked, f.Reason)
 			require.Equal(t, row.action, f.Action)
-			require.Equal(t, row.blocked, len(got.Blocked()) == 1)
-			if row.blocked || row.action == kube.FateDelete {
-				require.NotEmpty(t, f.Why)
+			require.Equal(t, row.blocked, len(got.BlockedPods()) == 1)
+			if row.blocked || row.action == kube.BehaviorDelete {
+				require.NotEmpty(t, f.Reason)
 				require.Equal(t, row.never, f.Budgets[0].Never)
 			}
 			require.NoError(t, got.Err())
@@ -126,7 +126,7 @@ func TestPolicyIsJSON(t *testing.T) {
 	var p kube.Policy
 	text := `{"graceSeconds":30,"emptyDir":true,"namespaces":{"ci":{"action":"delete","because":"CHG-1"},"lab":{"action":"skip"}}}`
 	require.NoError(t, json.Unmarshal([]byte(text), &p))
-	require.NoError(t, p.Check())
+	require.NoError(t, p.Validate())
 	again, err := json.Marshal(p)
 	require.NoError(t, err)
 	require.JSONEq(t, text, string(again))

@@ -21,15 +21,15 @@ type Progress struct {
 
 // Blocker is a pod that blocks a drain, with the reason.
 type Blocker struct {
-	Pod     PodRef       `json:"pod"`
-	Owner   string       `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
-	Why     string       `json:"why"`
-	Budgets []BudgetView `json:"budgets,omitempty"` // the budgets that cover the pod
-	Since   time.Time    `json:"since"`
+	Pod     PodRef         `json:"pod"`
+	Owner   string         `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
+	Reason  string         `json:"why"`
+	Budgets []BudgetStatus `json:"budgets,omitempty"` // the budgets that cover the pod
+	Since   time.Time      `json:"since"`
 }
 
 // String returns the pod, its owner and the reason.
-func (b Blocker) String() string { return formatPodAndOwner(b.Pod, b.Owner) + ": " + b.Why }
+func (b Blocker) String() string { return formatPodAndOwner(b.Pod, b.Owner) + ": " + b.Reason }
 
 // String returns the progress as one line with the first blockers. The line contains start times instead of durations, so that it
 // changes only when the progress does.
@@ -41,7 +41,7 @@ func (p Progress) String() string {
 			text = append(text, fmt.Sprintf("and %d more", len(p.Blockers)-shown))
 			break
 		}
-		text = append(text, fmt.Sprintf("%s, since %s: %s", formatPodAndOwner(b.Pod, b.Owner), b.Since.UTC().Format("15:04:05 UTC"), b.Why))
+		text = append(text, fmt.Sprintf("%s, since %s: %s", formatPodAndOwner(b.Pod, b.Owner), b.Since.UTC().Format("15:04:05 UTC"), b.Reason))
 	}
 	return strings.Join(text, "; ")
 }
@@ -64,5 +64,5 @@ func (d *drainer) reportProgress(ctx context.Context) {
 	if d.progress != nil {
 		d.progress(p)
 	}
-	lifecycle.Notify(ctx, d.node+" to be empty", p.String())
+	lifecycle.NotifyWaiting(ctx, d.node+" to be empty", p.String())
 }

@@ -6,13 +6,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Ready waits until the node exists and its kubelet reports it as ready. Options: [WithTimeout], [WithPoll].
+// WaitReady waits until the node exists and its kubelet reports it as ready. Options: [WithTimeout], [WithPollInterval].
 //
 // After a machine was turned off, its node still counts as ready for about 40 seconds, until the control plane misses the
 // kubelet. After a reboot, compare the node's BootID as well.
 //
 // Errors: Timeout with the last observation, and those of the API.
-func Ready(ctx context.Context, api Nodes, node string, opts ...Option) error {
+func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) error {
 	const op = "kube.WaitReady"
 	if err := validateArgs(op, api, node); err != nil {
 		return err

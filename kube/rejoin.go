@@ -11,7 +11,7 @@ import (
 )
 
 // HasRejoined reports whether the node has registered again, is ready, and has everything that [Rejoin] restores from m. If not, why gives the reason. If m has a UID, the new Node must have a different one.
-func Rejoined(ctx context.Context, api Nodes, m Memory) (ok bool, why string, err error) {
+func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why string, err error) {
 	const op = "kube.HasRejoined"
 	if err := validateArgs(op, api, m.Node); err != nil {
 		return false, "", err
@@ -27,14 +27,14 @@ func Rejoined(ctx context.Context, api Nodes, m Memory) (ok bool, why string, er
 	return ok, why, nil
 }
 
-// Rejoin waits until the node has registered again, restores the snapshot m, and waits until the node is ready. Options: [WithTimeout], [WithPoll].
+// Rejoin waits until the node has registered again, restores the snapshot m, and waits until the node is ready. Options: [WithTimeout], [WithPollInterval].
 //
 // Rejoin restores missing labels and taints, and another owner's cordon, as soon as the node registers, so that no pod starts on a node that should not run it. Missing annotations are restored once the node is ready. Rejoin does not restore taints that the control plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which network plugins, volume plugins and kubeadm record their own state. The new Node keeps its own labels, annotations and taints.
 //
 // If m has no UID, no Node was removed, and Rejoin accepts any registration.
 //
 // Errors: Timeout with the last observed state, and those of the API.
-func Rejoin(ctx context.Context, api API, m Memory, opts ...Option) error {
+func Rejoin(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	const op = "kube.Rejoin"
 	if err := validateArgs(op, api, m.Node); err != nil {
 		return err
@@ -61,7 +61,7 @@ func Rejoin(ctx context.Context, api API, m Memory, opts ...Option) error {
 }
 
 // restoreNodeMetadata patches the new Node. It retries for at most callTimeout, so that the caller can report the problem.
-func restoreNodeMetadata(ctx context.Context, api Nodes, m Memory, o options) (Node, error) {
+func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o options) (Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return updateNode(ctx, api, m.Node, o, func(n Node) (*NodePatch, error) {
@@ -79,7 +79,7 @@ func restoreNodeMetadata(ctx context.Context, api Nodes, m Memory, o options) (N
 const reasonOldNodeExists = "the old Node is still there; remove it (kube.RemoveNode), so that the machine registers again"
 
 // findRejoinedNode returns the newly registered Node, or the reason why there is none.
-func findRejoinedNode(ctx context.Context, api Nodes, m Memory) (n Node, why string, err error) {
+func findRejoinedNode(ctx context.Context, api Nodes, m NodeSnapshot) (n Node, why string, err error) {
 	n, found, err := lookupNode(ctx, api, m.Node)
 	switch {
 	case err != nil:
@@ -93,7 +93,7 @@ func findRejoinedNode(ctx context.Context, api Nodes, m Memory) (n Node, why str
 }
 
 // buildRestorePatch returns the patch that restores what n lacks, and the names of the missing items.
-func (m Memory) buildRestorePatch(n Node) (*NodePatch, []string) {
+func (m NodeSnapshot) buildRestorePatch(n Node) (*NodePatch, []string) {
 	p := &NodePatch{}
 	var names []string
 	lack := func(kind string, had, has map[string]string, patch *map[string]*string) {
@@ -133,7 +133,7 @@ func (m Memory) buildRestorePatch(n Node) (*NodePatch, []string) {
 
 // restorableAnnotations returns the annotations to restore: all but those in which agents of the node, such as networks and volumes,
 // record the state of the old installation.
-func (m Memory) restorableAnnotations() map[string]string {
+func (m NodeSnapshot) restorableAnnotations() map[string]string {
 	theirs := []string{
 		"node.alpha.kubernetes.io/", "volumes.kubernetes.io/", "csi.volume.kubernetes.io/", "kubeadm.alpha.kubernetes.io/",
 		"flannel.alpha.coreos.com/", "projectcalico.org/", "network.cilium.io/", "io.cilium.network.", "k8s.ovn.org/",
@@ -145,7 +145,7 @@ func (m Memory) restorableAnnotations() map[string]string {
 	return own
 }
 
-func (m Memory) missingTaints(n Node) []Taint {
+func (m NodeSnapshot) missingTaints(n Node) []Taint {
 	var list []Taint
 	for _, t := range m.Taints {
 		has := slices.ContainsFunc(n.Taints, func(x Taint) bool { return x.Key == t.Key && x.Effect == t.Effect })

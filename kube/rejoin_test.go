@@ -45,19 +45,19 @@ func TestRemoveAndRejoin(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newAPIWithLabeledNode()
 		c.nodes[here].Unschedulable = true // an administrator's
-		m, err := kube.Remember(t.Context(), c, here)
+		m, err := kube.SnapshotNode(t.Context(), c, here)
 		require.NoError(t, err)
 		text, err := json.Marshal(m)
 		require.NoError(t, err)
-		m = kube.Memory{}
+		m = kube.NodeSnapshot{}
 		require.NoError(t, json.Unmarshal(text, &m))
 		require.True(t, m.Cordoned)
 		require.Equal(t, "boot-1", m.BootID)
 
-		require.NoError(t, kube.Remove(t.Context(), c, m))
+		require.NoError(t, kube.RemoveNode(t.Context(), c, m))
 		require.Empty(t, c.nodes)
-		require.NoError(t, kube.Remove(t.Context(), c, m), "gone already")
-		ok, why, err := kube.Rejoined(t.Context(), c, m)
+		require.NoError(t, kube.RemoveNode(t.Context(), c, m), "gone already")
+		ok, why, err := kube.HasRejoined(t.Context(), c, m)
 		require.NoError(t, err)
 		require.False(t, ok)
 		require.Equal(t, "its kubelet has not registered it yet", why)
@@ -81,20 +81,20 @@ func TestRemoveAndRejoin(t *testing.T) {
 			{Key: "node.kubernetes.io/not-ready", Effect: "NoExecute"}, {Key: "dedicated", Value: "web", Effect: "NoExecute"},
 			{Key: "dedicated", Value: "db", Effect: "NoSchedule"},
 		}, n.Taints))
-		ok, why, err = kube.Rejoined(t.Context(), c, m)
+		ok, why, err = kube.HasRejoined(t.Context(), c, m)
 		require.NoError(t, err)
 		require.True(t, ok, why)
-		require.NoError(t, kube.Remove(t.Context(), c, m), "a later registration is none of its business")
+		require.NoError(t, kube.RemoveNode(t.Context(), c, m), "a later registration is none of its business")
 		require.Equal(t, "uid-new", c.getNode(here).UID)
 	})
 }
 
 func TestRejoined(t *testing.T) {
 	c := newAPIWithLabeledNode()
-	m, err := kube.Remember(t.Context(), c, here)
+	m, err := kube.SnapshotNode(t.Context(), c, here)
 	require.NoError(t, err)
 	look := func() string {
-		ok, why, err := kube.Rejoined(t.Context(), c, m)
+		ok, why, err := kube.HasRejoined(t.Context(), c, m)
 		require.NoError(t, err)
 		require.False(t, ok)
 		return why
@@ -106,7 +106,7 @@ func TestRejoined(t *testing.T) {
 	c.nodes[here].Conditions = readyCondition("False")
 	require.Contains(t, look(), "Ready is False")
 	c.before = unavailableError
-	_, _, err = kube.Rejoined(t.Context(), c, m)
+	_, _, err = kube.HasRejoined(t.Context(), c, m)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.Zero(t, c.countCalls("delete"))
 }
@@ -134,7 +134,7 @@ func TestRememberCordon(t *testing.T) {
 			if row.mark != "" {
 				c.nodes[here].Annotations = map[string]string{markName: row.mark}
 			}
-			m, err := kube.Remember(t.Context(), c, here, row.opt...)
+			m, err := kube.SnapshotNode(t.Context(), c, here, row.opt...)
 			require.NoError(t, err)
 			require.Equal(t, row.want, m.Cordoned)
 			require.Equal(t, row.wantBy, m.CordonedBy)
@@ -145,7 +145,7 @@ func TestRememberCordon(t *testing.T) {
 			require.Equal(t, row.wantBy, c.getNode(here).Annotations[markName])
 		})
 	}
-	_, err := kube.Remember(t.Context(), newStubAPI(), "ncn-w009")
+	_, err := kube.SnapshotNode(t.Context(), newStubAPI(), "ncn-w009")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
@@ -169,9 +169,9 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newStubAPI().addPods(row.pod)
-			m, err := kube.Remember(t.Context(), c, here)
+			m, err := kube.SnapshotNode(t.Context(), c, here)
 			require.NoError(t, err)
-			err = kube.Remove(t.Context(), c, m, kube.WithProof(row.proof))
+			err = kube.RemoveNode(t.Context(), c, m, kube.WithPowerOffProof(row.proof))
 			if row.want == "" {
 				require.NoError(t, err)
 				require.Empty(t, c.nodes)
@@ -188,10 +188,10 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 func TestRemoveAsksForTheProofAgain(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/a-0", "StatefulSet/a"))
-		m, err := kube.Remember(t.Context(), c, here)
+		m, err := kube.SnapshotNode(t.Context(), c, here)
 		require.NoError(t, err)
 		asked := 0
-		err = kube.Remove(t.Context(), c, m, kube.WithProof(func(context.Context) (bool, error) {
+		err = kube.RemoveNode(t.Context(), c, m, kube.WithPowerOffProof(func(context.Context) (bool, error) {
 			if asked++; asked < 3 {
 				return false, lifecycle.Errorf(lifecycle.Unavailable, "power.Status", here, "the BMC does not answer")
 			}
@@ -205,24 +205,24 @@ func TestRemoveAsksForTheProofAgain(t *testing.T) {
 func TestRemoveErrors(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI()
-		m, err := kube.Remember(t.Context(), c, here)
+		m, err := kube.SnapshotNode(t.Context(), c, here)
 		require.NoError(t, err)
-		require.ErrorIs(t, kube.Remove(t.Context(), c, kube.Memory{Node: here}), lifecycle.Invalid)
-		require.ErrorIs(t, kube.Remove(t.Context(), nil, m), lifecycle.Invalid)
-		require.ErrorIs(t, kube.Rejoin(t.Context(), c, kube.Memory{}), lifecycle.Invalid)
-		_, _, err = kube.Rejoined(t.Context(), c, kube.Memory{})
+		require.ErrorIs(t, kube.RemoveNode(t.Context(), c, kube.NodeSnapshot{Node: here}), lifecycle.Invalid)
+		require.ErrorIs(t, kube.RemoveNode(t.Context(), nil, m), lifecycle.Invalid)
+		require.ErrorIs(t, kube.Rejoin(t.Context(), c, kube.NodeSnapshot{}), lifecycle.Invalid)
+		_, _, err = kube.HasRejoined(t.Context(), c, kube.NodeSnapshot{})
 		require.ErrorIs(t, err, lifecycle.Invalid)
-		ok, _, err := kube.Rejoined(t.Context(), c, kube.Memory{Node: here})
+		ok, _, err := kube.HasRejoined(t.Context(), c, kube.NodeSnapshot{Node: here})
 		require.NoError(t, err)
 		require.True(t, ok, "nothing was removed: any registration will do")
 
 		c.before = failOnVerb("delete-node", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
-		require.ErrorIs(t, kube.Remove(t.Context(), c, m), lifecycle.Denied)
+		require.ErrorIs(t, kube.RemoveNode(t.Context(), c, m), lifecycle.Denied)
 		c.before = unavailableError
-		require.ErrorIs(t, kube.Remove(t.Context(), c, m), lifecycle.Timeout)
+		require.ErrorIs(t, kube.RemoveNode(t.Context(), c, m), lifecycle.Timeout)
 		c.before, c.calls = nil, nil
 		c.after = failOnVerb("delete-node", lifecycle.Errorf(lifecycle.Unknown, "toy", "", "the connection broke"))
-		require.NoError(t, kube.Remove(t.Context(), c, m))
+		require.NoError(t, kube.RemoveNode(t.Context(), c, m))
 		require.Equal(t, 1, c.countCalls("delete-node"), "I9: looked at, not sent again")
 
 		err = kube.Rejoin(t.Context(), c, m, kube.WithTimeout(time.Minute))
@@ -239,7 +239,7 @@ func TestRemoveErrors(t *testing.T) {
 func TestRemoveLosesARace(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI()
-		m, err := kube.Remember(t.Context(), c, here)
+		m, err := kube.SnapshotNode(t.Context(), c, here)
 		require.NoError(t, err)
 		c.before = func(verb, _ string) error {
 			if verb == "delete-node" {
@@ -247,7 +247,7 @@ func TestRemoveLosesARace(t *testing.T) {
 			}
 			return nil
 		}
-		require.NoError(t, kube.Remove(t.Context(), c, m))
+		require.NoError(t, kube.RemoveNode(t.Context(), c, m))
 		require.Equal(t, "uid-new", c.getNode(here).UID)
 	})
 }

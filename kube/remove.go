@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Remove deletes the Node object from which m was read. If that Node is gone already, or has registered again with another UID,
-// RemoveNode does nothing, and returns nil. Options: [WithProof], [WithTimeout], [WithPoll].
+// RemoveNode deletes the Node object from which m was read. If that Node is gone already, or has registered again with another UID,
+// RemoveNode does nothing, and returns nil. Options: [WithPowerOffProof], [WithTimeout], [WithPollInterval].
 //
 // When a Node is deleted, the control plane removes its pods, and starts those of StatefulSets elsewhere. Pods that still run on
 // the machine would then have duplicates. While such pods are bound to the node, RemoveNode refuses (Precondition), unless the
@@ -18,7 +18,7 @@ import (
 //
 // Errors: Invalid for an empty m, Timeout when the server could not be reached or the proof was not available, and those of the
 // API.
-func Remove(ctx context.Context, api API, m Memory, opts ...Option) error {
+func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	const op = "kube.RemoveNode"
 	if err := validateArgs(op, api, m.Node); err != nil {
 		return err
@@ -33,7 +33,7 @@ func Remove(ctx context.Context, api API, m Memory, opts ...Option) error {
 }
 
 // deleteNodeWithRetry reads the node before each request, so that a request whose answer was lost is not repeated needlessly.
-func deleteNodeWithRetry(ctx context.Context, api API, m Memory, o options) error {
+func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options) error {
 	const maxConflicts = 10
 	var last error
 	for tries := 1; ; tries++ {
@@ -56,7 +56,7 @@ func deleteNodeWithRetry(ctx context.Context, api API, m Memory, o options) erro
 			return err
 		}
 		last = lastServerError(ctx, last, err)
-		lifecycle.Notify(ctx, waitForServer, last.Error())
+		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if sleepContext(ctx, o.retryDelay(tries)) != nil {
 			return contextEndedError(ctx, last)
 		}
@@ -71,7 +71,7 @@ func checkNoStatefulSetPods(ctx context.Context, api Pods, node string, o option
 	}
 	var pods []string
 	for _, p := range list.Pods {
-		if p.Node == node && isStatefulSetPod(p) && !p.Finished() {
+		if p.Node == node && isStatefulSetPod(p) && !p.IsFinished() {
 			pods = append(pods, formatPodAndOwner(p.Ref(), controllerName(p)))
 		}
 	}

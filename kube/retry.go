@@ -32,7 +32,7 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 			return v, err
 		}
 		last = lastServerError(ctx, last, err)
-		lifecycle.Notify(ctx, waitForServer, last.Error())
+		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if sleepContext(ctx, o.retryDelay(tries)) != nil {
 			return v, contextEndedError(ctx, last)
 		}
@@ -103,7 +103,7 @@ func updateNode(ctx context.Context, api Nodes, node string, o options, f func(N
 			return n, err
 		}
 		last = lastServerError(ctx, last, err)
-		lifecycle.Notify(ctx, waitForServer, last.Error())
+		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if sleepContext(ctx, o.retryDelay(tries)) != nil {
 			return n, contextEndedError(ctx, last)
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 // NodeSnapshot is the part of a Node that [Rejoin] restores after the node was removed and has registered again. A NodeSnapshot can be stored in the facts of a plan. Do not change its maps and slices.
-type Memory struct {
+type NodeSnapshot struct {
 	Node        string            `json:"node"`
 	UID         string            `json:"uid"`
 	BootID      string            `json:"bootID,omitempty"` // shows whether the machine has rebooted since
@@ -20,26 +20,26 @@ type Memory struct {
 	CordonedBy  string            `json:"cordonedBy,omitempty"` // annotation of that cordon; empty for an administrator's cordon
 }
 
-// SnapshotNode reads the node data that [RemoveNode] and [Rejoin] need. Call SnapshotNode before cordoning the node, or pass the cordon's owner with [WithOwner]. Other options: [WithTimeout], [WithPoll].
+// SnapshotNode reads the node data that [RemoveNode] and [Rejoin] need. Call SnapshotNode before cordoning the node, or pass the cordon's owner with [WithOwner]. Other options: [WithTimeout], [WithPollInterval].
 //
 // Errors: NotFound for an unknown node, Timeout when the server could not be reached, and those of the API.
-func Remember(ctx context.Context, api Nodes, node string, opts ...Option) (Memory, error) {
+func SnapshotNode(ctx context.Context, api Nodes, node string, opts ...Option) (NodeSnapshot, error) {
 	const op = "kube.SnapshotNode"
 	if err := validateArgs(op, api, node); err != nil {
-		return Memory{}, err
+		return NodeSnapshot{}, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
 	defer cancel()
 	n, err := retryRead(ctx, o, func(ctx context.Context) (Node, error) { return api.Node(ctx, node) })
 	if err != nil {
-		return Memory{}, lifecycle.Wrap(err, op, node)
+		return NodeSnapshot{}, lifecycle.Wrap(err, op, node)
 	}
 	return newNodeSnapshot(n, o), nil
 }
 
-func newNodeSnapshot(n Node, o options) Memory {
-	m := Memory{
+func newNodeSnapshot(n Node, o options) NodeSnapshot {
+	m := NodeSnapshot{
 		Node: n.Name, UID: n.UID, BootID: n.BootID,
 		Labels: maps.Clone(n.Labels), Annotations: maps.Clone(n.Annotations), Taints: slices.Clone(n.Taints),
 	}
@@ -54,7 +54,7 @@ func newNodeSnapshot(n Node, o options) Memory {
 }
 
 // SameLabelsAndTaints reports whether [Rejoin] would restore the same labels and taints for both.
-func (m Memory) SameLabelsAndTaints(other Memory) bool {
+func (m NodeSnapshot) SameLabelsAndTaints(other NodeSnapshot) bool {
 	own := func(taints []Taint) []Taint { return slices.DeleteFunc(slices.Clone(taints), isControlPlaneTaint) }
 	return maps.Equal(m.Labels, other.Labels) && slices.Equal(own(m.Taints), own(other.Taints))
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // UnavailableNodes returns a function for [rollout.Rollout] that lists the nodes that are cordoned or not ready. For a cordoned node, By is the owner that [Cordon] recorded, or "an administrator". For a node that is only not ready, By is empty. The function reads the API at each call. Errors: Invalid without an API, and those of the API.
-func Out(api Nodes) func(context.Context) ([]lifecycle.Outage, error) {
+func UnavailableNodes(api Nodes) func(context.Context) ([]lifecycle.Outage, error) {
 	const op = "kube.UnavailableNodes"
 	return func(ctx context.Context) ([]lifecycle.Outage, error) {
 		if api == nil {
@@ -35,12 +35,12 @@ func Outages(nodes []Node) []lifecycle.Outage {
 func outageOf(n Node) (o lifecycle.Outage, out bool) {
 	o.Host = n.Name
 	if n.Unschedulable {
-		o.By, o.Why = cordonOwnerName(n), "cordoned"
+		o.By, o.Reason = cordonOwnerName(n), "cordoned"
 	}
-	if ok, why := n.Ready(); !ok && o.Why == "" {
-		o.Why = why
+	if ok, why := n.Ready(); !ok && o.Reason == "" {
+		o.Reason = why
 	} else if !ok {
-		o.Why += "; " + why
+		o.Reason += "; " + why
 	}
-	return o, o.Why != ""
+	return o, o.Reason != ""
 }

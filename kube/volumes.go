@@ -92,7 +92,7 @@ func readAttachments(ctx context.Context, api Objects, node string) (map[string]
 func (o options) claimsOfSkippedPods(pods []Pod, on Node) map[claimRef]bool {
 	claims := map[claimRef]bool{}
 	for _, p := range pods {
-		if fate, _ := o.policy.classifyPod(p); fate == FateSkip || wouldReturnAfterEviction(p, on) || o.isStranded(p, on) {
+		if fate, _ := o.policy.classifyPod(p); fate == BehaviorSkip || wouldReturnAfterEviction(p, on) || o.isStranded(p, on) {
 			for _, name := range p.Claims {
 				claims[claimRef{p.Namespace, name}] = true
 			}

@@ -30,10 +30,10 @@ func TestOneAdmissionRule(t *testing.T) {
 	specs := map[string]job.Spec{
 		"job":     ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker},
 		"upgrade": ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.Worker, Image: image},
-		"REST":    ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{Width: 1}},
+		"REST":    ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 1}},
 		"session": maintenance.Session{
-			Hosts: hosts, State: maintenance.StateWaiting, At: maintenance.Time{Time: time.Unix(1, 0)}, Workflow: "default",
-			Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.Host}},
+			Hosts: hosts, State: maintenance.StateWaiting, StartAt: maintenance.Time{Time: time.Unix(1, 0)}, Workflow: "default",
+			Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.ActionHost}},
 		},
 	}
 	for first := range specs {
@@ -62,7 +62,7 @@ func TestOneAdmissionRule(t *testing.T) {
 // takes that cordon over, and returns the node to service. A rolling reboot waits for the uncordon.
 func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
-		jobs, hosts, rolling := newJobs(s.Site()), []string{"ncn-w001"}, rollout.Policy{Width: 1}
+		jobs, hosts, rolling := newJobs(s.Site()), []string{"ncn-w001"}, rollout.Policy{MaxConcurrent: 1}
 		isCordoned := func() bool { node, _ := s.Kubernetes().Node(hosts[0]); return node.Unschedulable }
 		run := func(spec ncn.Spec, id string) lifecycle.State {
 			ctx, stop := context.WithTimeout(ctx, 10*time.Hour)
@@ -78,15 +78,15 @@ func TestRebuildJobAfterACanceledRebuild(t *testing.T) {
 			return nil
 		}, nil)
 		rebuild := ncn.Spec{Op: ncn.OpRebuild, Hosts: hosts, Role: ncn.Worker, Policy: rolling}
-		require.Equal(t, lifecycle.CanceledBy, run(rebuild, "first"))
+		require.Equal(t, lifecycle.StateCanceled, run(rebuild, "first"))
 		require.NoError(t, canceled)
 		require.True(t, isCordoned())
 
-		require.Equal(t, lifecycle.Open, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}, "waits"))
+		require.Equal(t, lifecycle.StateOpen, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rolling}, "waits"))
 		require.NoError(t, jobs.Cancel(ctx, "waits", "rebuild it"))
-		require.Equal(t, lifecycle.Done, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"))
+		require.Equal(t, lifecycle.StateDone, run(ncn.Spec{Op: ncn.OpReboot, Hosts: hosts}, "on"))
 		require.True(t, isCordoned())
-		require.Equal(t, lifecycle.Done, run(rebuild, "second"))
+		require.Equal(t, lifecycle.StateDone, run(rebuild, "second"))
 		require.False(t, isCordoned())
 	})
 }

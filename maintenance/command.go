@@ -141,7 +141,7 @@ func (c commandAction) run(ctx context.Context) error {
 // waitForAttempt waits until the plug-in is not running on the host, and returns the last attempt. A restarting host may refuse logins and kill commands.
 func (c commandAction) waitForAttempt(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
 	read := lifecycle.Command{
-		Name: "maintenance-status", Script: statusScript, Args: []string{c.pluginDir(), url.PathEscape(c.Session)}, Reads: true,
+		Name: "maintenance-status", Script: statusScript, Args: []string{c.pluginDir(), url.PathEscape(c.Session)}, ReadOnly: true,
 	}
 	err = lifecycle.Wait(ctx, "the result of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
 		out, err := c.Host.Exec(ctx, read)
@@ -198,7 +198,7 @@ func (c commandAction) verifyAttempt(ctx context.Context, a scriptAttempt) error
 		}
 		result += ", and the check passed"
 	}
-	lifecycle.Remark(ctx, result+c.formatOutput(a))
+	lifecycle.SetStepMessage(ctx, result+c.formatOutput(a))
 	return nil
 }
 
@@ -216,7 +216,7 @@ func (c commandAction) requireCheck(ctx context.Context, restarted bool) error {
 
 func (c commandAction) runCheck(ctx context.Context) (passed bool, why string, err error) {
 	out, err := c.Host.Exec(ctx, lifecycle.Command{
-		Name: "maintenance." + c.Action.Plugin + ".check", Script: withInterpreter(c.check), Args: c.args, Reads: true,
+		Name: "maintenance." + c.Action.Plugin + ".check", Script: withInterpreter(c.check), Args: c.args, ReadOnly: true,
 	})
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status <= statusNotFound {
 		return false, fmt.Sprintf("the check ended with status %d: %s", exit.Status, quoteOutputTail(append(out.Stdout, out.Stderr...))), nil

@@ -93,17 +93,17 @@ func TestCommandOutcomes(t *testing.T) {
 		end, check string
 		want       lifecycle.State
 	}{
-		"success":               {"", "", lifecycle.Done},
-		"failure":               {"exit 3", "", lifecycle.Failed},
-		"failure, check passes": {"exit 3", "test -e runs", lifecycle.Failed},
-		"check fails":           {"", "false", lifecycle.Failed},
-		"reboot returns":        {restart, "grep -q x runs", lifecycle.Done},
-		"reboot kills":          {"echo 'kill -TERM 0' >reboot; chmod +x reboot; PATH=.; " + restart + "reboot", "", lifecycle.Done},
-		"another reboot kills":  {restart + "kill -TERM 0", "", lifecycle.Undecided},
-		"killed, no reboot":     {"kill -TERM 0", "", lifecycle.Failed},
-		"crash":                 {restart + "kill -KILL 0", "", lifecycle.Undecided},
-		"crash, check passes":   {restart + "kill -KILL 0", "#!/bin/bash\n[[ -e runs ]]", lifecycle.Done},
-		"crash, check fails":    {restart + "kill -KILL 0", "false", lifecycle.Failed},
+		"success":               {"", "", lifecycle.StateDone},
+		"failure":               {"exit 3", "", lifecycle.StateFailed},
+		"failure, check passes": {"exit 3", "test -e runs", lifecycle.StateFailed},
+		"check fails":           {"", "false", lifecycle.StateFailed},
+		"reboot returns":        {restart, "grep -q x runs", lifecycle.StateDone},
+		"reboot kills":          {"echo 'kill -TERM 0' >reboot; chmod +x reboot; PATH=.; " + restart + "reboot", "", lifecycle.StateDone},
+		"another reboot kills":  {restart + "kill -TERM 0", "", lifecycle.StateUnknown},
+		"killed, no reboot":     {"kill -TERM 0", "", lifecycle.StateFailed},
+		"crash":                 {restart + "kill -KILL 0", "", lifecycle.StateUnknown},
+		"crash, check passes":   {restart + "kill -KILL 0", "#!/bin/bash\n[[ -e runs ]]", lifecycle.StateDone},
+		"crash, check fails":    {restart + "kill -KILL 0", "false", lifecycle.StateFailed},
 	} {
 		for _, interrupted := range []bool{false, true} {
 			t.Run(fmt.Sprint(name, ", interrupted ", interrupted), func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestCommandOutcomes(t *testing.T) {
 					}
 					err := lifecycle.Run(ctx, plan, lifecycle.WithJournal(j))
 					if interrupted {
-						require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+						require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 						err = lifecycle.Resume(t.Context(), "r1", planner, lifecycle.WithJournal(j))
 					}
 					require.Equal(t, tt.want, lifecycle.StateOf(err), "%v", err)
@@ -155,7 +155,7 @@ func TestCommandThatStillRuns(t *testing.T) {
 		}
 		interrupt()
 	}()
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(lifecycle.Run(ctx, plan, j)))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(lifecycle.Run(ctx, plan, j)))
 	waits := lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
 			assert.NoError(t, os.WriteFile(filepath.Join(sh.dir, "go"), nil, 0o600))

@@ -71,7 +71,7 @@ func parseDownload(text string) (d download, err error) {
 }
 
 func (c Config) checkDownloads(list []string) error {
-	if len(list) > 0 && (c.Source == nil || c.Folder == "") {
+	if len(list) > 0 && (c.Source == nil || c.DownloadDir == "") {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "this program does not support downloads; configure a folder and a source for them")
 	}
 	seen := map[string]bool{}
@@ -92,7 +92,7 @@ func (c Config) checkDownloads(list []string) error {
 const sessionDirPrefix = "maintenance-"
 
 func (c Config) sessionDir(session string) string {
-	return filepath.Join(c.Folder, sessionDirPrefix+session)
+	return filepath.Join(c.DownloadDir, sessionDirPrefix+session)
 }
 
 const downloadStepID = "download"
@@ -102,7 +102,7 @@ func (t sessionRun) downloadStep() lifecycle.Step {
 		ID: downloadStepID, Effect: lifecycle.Idempotent, Timeout: downloadTimeout, Summary: "fetch what the session downloads",
 		Do: func(ctx context.Context) error {
 			sums, err := t.fetchAllDownloads(ctx, func(d download) (string, error) { return d.sha256, nil })
-			lifecycle.Remark(ctx, sums)
+			lifecycle.SetStepMessage(ctx, sums)
 			t.local.isComplete = err == nil // no other step of the session runs yet
 			return err
 		},
@@ -149,10 +149,10 @@ func (t sessionRun) withDownloads(s lifecycle.Step) lifecycle.Step {
 			return f(ctx)
 		}
 	}
-	if s.Before == nil { // fetch before the intent is recorded
-		s.Before = func(context.Context) error { return nil }
+	if s.Precondition == nil { // fetch before the intent is recorded
+		s.Precondition = func(context.Context) error { return nil }
 	}
-	s.Timeout, s.Before, s.Do = timeout+downloadTimeout, wrap(s.Before), wrap(s.Do)
+	s.Timeout, s.Precondition, s.Do = timeout+downloadTimeout, wrap(s.Precondition), wrap(s.Do)
 	if check := s.Done; check != nil {
 		s.Done = func(ctx context.Context) (done bool, err error) {
 			err = wrap(func(ctx context.Context) (err error) {
@@ -200,7 +200,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 	if t.Site.Journal == nil {
 		return nil, nil
 	}
-	heads, err := t.Site.Journal.Find(ctx, lifecycle.Query{Target: t.pseudoHostName(Pre), Limit: 1})
+	heads, err := t.Site.Journal.Find(ctx, lifecycle.Query{Target: t.pseudoHostName(ActionPre), Limit: 1})
 	if err != nil || len(heads) == 0 {
 		return nil, err
 	}
@@ -220,7 +220,7 @@ func (t sessionRun) fetchDownload(ctx context.Context, d download) (string, erro
 	if got, err := hashFile(filepath.Join(folder, d.name)); err == nil && got == cmp.Or(d.sha256, got) {
 		return got, nil
 	}
-	lifecycle.Notify(ctx, "the download of "+d.name, "")
+	lifecycle.NotifyWaiting(ctx, "the download of "+d.name, "")
 	f, err := renameio.TempFile(folder, filepath.Join(folder, d.name))
 	if err != nil {
 		return "", err
@@ -251,10 +251,10 @@ func hashFile(path string) (string, error) {
 
 // removeDownloads removes the folders of sessions that no longer exist.
 func (c Config) removeDownloads(ctx context.Context, jobs *job.Service) error {
-	if c.Folder == "" {
+	if c.DownloadDir == "" {
 		return nil
 	}
-	entries, err := os.ReadDir(c.Folder)
+	entries, err := os.ReadDir(c.DownloadDir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

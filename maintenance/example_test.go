@@ -24,13 +24,13 @@ func ExampleKind() {
 	}}
 
 	site := fakes.New(fakes.Layout{Workers: 2, Pace: 1000}).Site()
-	site.Settle, site.Poll = time.Millisecond, 10*time.Millisecond
+	site.Settle, site.PollInterval = time.Millisecond, 10*time.Millisecond
 	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{
 		Site: site, Plugins: map[string]maintenance.Plugin{"license": license},
 	}))
 	err := jobs.Run(context.Background(), maintenance.Session{
-		Hosts: []string{"ncn-w001", "ncn-w002"}, State: "MAINTENANCE", At: maintenance.Time{Time: time.Now()}, Workflow: "default",
-		Actions: []maintenance.Action{{Plugin: "license", Type: maintenance.Host, Metadata: map[string]any{"edition": "2027"}}},
+		Hosts: []string{"ncn-w001", "ncn-w002"}, State: "MAINTENANCE", StartAt: maintenance.Time{Time: time.Now()}, Workflow: "default",
+		Actions: []maintenance.Action{{Plugin: "license", Type: maintenance.ActionHost, Metadata: map[string]any{"edition": "2027"}}},
 	})
 	fmt.Println(err)
 	// Output:

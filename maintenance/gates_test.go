@@ -22,9 +22,9 @@ import (
 // machines that were down at once, during the session or right after it.
 func runSession(t *testing.T, w *fakes.Cluster, site *ncn.Site, plugins map[string]maintenance.Plugin, hosts ...string) (mostDown int, err error) {
 	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{Site: site, Plugins: plugins}))
-	m := maintenance.Session{Hosts: hosts, State: "MAINTENANCE", Workflow: "default", At: maintenance.Time{Time: time.Now()}}
+	m := maintenance.Session{Hosts: hosts, State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()}}
 	for name := range plugins {
-		m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.Host})
+		m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.ActionHost})
 	}
 	done := make(chan error, 1)
 	go func() { err := jobs.Run(t.Context(), m); time.Sleep(time.Minute); done <- err }()
@@ -149,7 +149,7 @@ func TestSessionRefusesOperationsWithoutGates(t *testing.T) {
 func TestSessionOfWidthTwoOnMasters(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m, session := s.newSessionService(ctx, s.Journal()), mustParseSession(t, twoHosts)
-		m.Width, session.Hosts = 2, []string{"ncn-m002", "ncn-m003"}
+		m.MaxConcurrent, session.Hosts = 2, []string{"ncn-m002", "ncn-m003"}
 		require.NoError(t, m.jobs().Run(ctx, session))
 	})
 }

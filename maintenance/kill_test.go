@@ -66,7 +66,7 @@ func TestKilledAnywhere(t *testing.T) {
 				require.Fail(t, "it did not happen")
 			}
 			session := mustParseSession(t, twoHosts)
-			session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.Host})
+			session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.ActionHost})
 			var all []job.Status
 			ask(func(m *sessionService) error { _, err := m.jobs().Submit(ctx, session); return err }, func() bool {
 				var err error
@@ -116,7 +116,7 @@ func TestLargeSession(t *testing.T) {
 	began := time.Now()
 	runInSynctest(t, fakes.Layout{Workers: *hosts}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
-		m.Width = 50
+		m.MaxConcurrent = 50
 		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))

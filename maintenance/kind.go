@@ -18,10 +18,10 @@ type Config struct {
 	// Workflows are the workflows that a session can name besides "default", which is [ncn.OpMaintain]. Each is a spec without hosts, whose Op is maintain, reboot or rebuild. A host's actions run after the drain, and before the reboot or the wipe.
 	Workflows map[string]ncn.Spec
 	// MaxConcurrent is the number of hosts that are maintained at once. Hosts that others took out of service count too. A session with several masters always takes one host at a time. Default: 1.
-	Width int
+	MaxConcurrent int
 	// Source fetches each session's downloads into a subdirectory of DownloadDir. The subdirectory is removed after the session is deleted or pruned. A process that takes over a session fetches the files again, and requires the checksums recorded in Site.Journal. Default: downloads are refused.
-	Source Source
-	Folder string
+	Source      Source
+	DownloadDir string
 	// ArchivePlugins lets a session supply plug-ins that are not in Plugins. Such a plug-in is an executable file of that name in a download that ends in .tar.gz and is pinned by its SHA-256. Everyone who may create sessions can then run programs on the controller, as [Program] does. Default: false.
 	ArchivePlugins bool
 }
@@ -65,7 +65,7 @@ func checkUpdate(old job.Status, session Session) error {
 // hasSameSteps reports whether two sessions do the same to a host, apart from metadata.
 func hasSameSteps(a, b Session) bool {
 	isSame := func(x, y Action) bool { return x.Plugin == y.Plugin }
-	for _, kind := range []string{Pre, Host, Post} {
+	for _, kind := range []string{ActionPre, ActionHost, ActionPost} {
 		if !slices.EqualFunc(a.actionsOfType(kind), b.actionsOfType(kind), isSame) {
 			return false
 		}
@@ -88,13 +88,13 @@ func StateOf(s job.Status) string {
 		return slices.ContainsFunc(s.Hosts, func(h job.HostStatus) bool { return h.Group == kind && h.Attempts > 0 })
 	}
 	switch {
-	case s.State == lifecycle.Done:
+	case s.State == lifecycle.StateDone:
 		return StateDone
-	case s.State != lifecycle.Open:
+	case s.State != lifecycle.StateOpen:
 		return StateFailed
-	case hasBegun(Post):
+	case hasBegun(ActionPost):
 		return StateComplete
-	case hasBegun(Host):
+	case hasBegun(ActionHost):
 		return StateStarted
 	}
 	return StateWaiting

@@ -27,12 +27,12 @@ func TestMutants(t *testing.T) {
 				}}
 				session := mustParseSession(t, twoHosts)
 				session.Hosts = []string{"ncn-w001"}
-				session.Actions = append(session.Actions, maintenance.Action{Plugin: "count", Type: maintenance.Host})
+				session.Actions = append(session.Actions, maintenance.Action{Plugin: "count", Type: maintenance.ActionHost})
 				s.broken["os_upgrade ncn-w001"] = true
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
 				require.Equal(t, "MAINTENANCE_FAILED", waitForSession(t, m, id))
-				out, err := m.Site.Out(ctx)
+				out, err := m.Site.UnavailableNodes(ctx)
 				require.NoError(t, err)
 				s.clearFailures()
 				require.NoError(t, m.jobs().Retry(ctx, id))

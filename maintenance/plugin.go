@@ -24,11 +24,11 @@ type Plugin struct {
 
 // Task is the input of a plug-in: one action of one session, on one host.
 type Task struct {
-	Session  string         // the session's ID
-	Host     ncn.Host       // has no name for pre and post actions
-	Action   Action         // the action that names the plug-in
-	Metadata map[string]any // the session's metadata
-	Folder   string         // directory of the session's downloads; empty if the session has none
+	Session     string         // the session's ID
+	Host        ncn.Host       // has no name for pre and post actions
+	Action      Action         // the action that names the plug-in
+	Metadata    map[string]any // the session's metadata
+	DownloadDir string         // directory of the session's downloads; empty if the session has none
 }
 
 // actionTimeout limits an action on a host. Firmware updates can take long.
@@ -84,7 +84,7 @@ type programInput struct {
 }
 
 func (t Task) encodeProgramInput(do string) ([]byte, error) {
-	text, err := json.Marshal(programInput{Do: do, Key: t.idempotencyKey(), Session: t.Session, Host: t.Host.Name, Action: t.Action, Metadata: t.Metadata, Folder: t.Folder})
+	text, err := json.Marshal(programInput{Do: do, Key: t.idempotencyKey(), Session: t.Session, Host: t.Host.Name, Action: t.Action, Metadata: t.Metadata, Folder: t.DownloadDir})
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, "", t.Host.Name, "the metadata cannot be written as JSON: %w", err)
 	}

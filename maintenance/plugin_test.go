@@ -146,7 +146,7 @@ case $(cat) in *'"do":"check"'*) echo '{"done": false}'; exit;; esac
 func TestPinnedDownload(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
-		m.Source, m.Folder = echoSource{}, t.TempDir()
+		m.Source, m.DownloadDir = echoSource{}, t.TempDir()
 		const url = "https://example.org/sw.tar.gz"
 		good := sha256.Sum256([]byte(url))
 		for pin, want := range map[string]string{
@@ -157,7 +157,7 @@ func TestPinnedDownload(t *testing.T) {
 			id, err := m.jobs().Submit(ctx, session)
 			require.NoError(t, err)
 			require.Equal(t, want, waitForSession(t, m, id))
-			files, err := os.ReadDir(filepath.Join(m.Folder, "maintenance-"+id))
+			files, err := os.ReadDir(filepath.Join(m.DownloadDir, "maintenance-"+id))
 			require.NoError(t, err)
 			require.Equal(t, want == "MAINTENANCE_DONE", len(files) == 1)
 			require.Equal(t, want == "MAINTENANCE_DONE", len(s.clearFailures()) == 3)
@@ -211,10 +211,10 @@ func TestPluginFromAnArchive(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				content := pluginArchive{tt.file, program}.toTarGz(t)
 				m := s.newSessionService(ctx, s.Journal())
-				m.Source, m.Folder, m.ArchivePlugins = fixedSource(content), t.TempDir(), tt.allow
+				m.Source, m.DownloadDir, m.ArchivePlugins = fixedSource(content), t.TempDir(), tt.allow
 				session := mustParseSession(t, twoHosts)
 				session.Hosts = []string{"ncn-w001"}
-				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.Host}}
+				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
 				session.Download = []string{"https://example.org/plugins1.tar.gz"}
 				if tt.pin {
 					session.Download[0] += fmt.Sprintf("#sha256=%x", sha256.Sum256(content))
@@ -226,7 +226,7 @@ func TestPluginFromAnArchive(t *testing.T) {
 				}
 				require.NoError(t, err)
 				require.Equal(t, tt.want, waitForSession(t, m, id))
-				ran, _ := os.ReadFile(filepath.Join(m.Folder, "maintenance-"+id, ".plugins", "flash.ran"))
+				ran, _ := os.ReadFile(filepath.Join(m.DownloadDir, "maintenance-"+id, ".plugins", "flash.ran"))
 				require.Equal(t, tt.want == "MAINTENANCE_DONE", bytes.Count(ran, []byte("\n")) == 1 && bytes.Contains(ran, []byte(`"host":"ncn-w001"`)), "%s", ran)
 				s.assertNoHostCordoned(t)
 			})
@@ -242,11 +242,11 @@ func TestPluginNamedLikeAStep(t *testing.T) {
 			content := pluginArchive{"plugins/" + name, program}.toTarGz(t)
 			m := s.newSessionService(ctx, s.Journal())
 			m.Workflows = map[string]ncn.Spec{"rebuild": {Op: ncn.OpRebuild, Role: ncn.Worker}}
-			m.Source, m.Folder, m.ArchivePlugins = fixedSource(content), t.TempDir(), true
+			m.Source, m.DownloadDir, m.ArchivePlugins = fixedSource(content), t.TempDir(), true
 			for _, workflow := range []string{"default", "rebuild"} {
 				session := mustParseSession(t, twoHosts)
 				session.Workflow, session.Hosts = workflow, []string{"ncn-w001"}
-				session.Actions = []maintenance.Action{{Plugin: name, Type: maintenance.Pre}, {Plugin: name, Type: maintenance.Host}}
+				session.Actions = []maintenance.Action{{Plugin: name, Type: maintenance.ActionPre}, {Plugin: name, Type: maintenance.ActionHost}}
 				session.Download = []string{fmt.Sprintf("https://example.org/plugins1.tar.gz#sha256=%x", sha256.Sum256(content))}
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)

@@ -37,11 +37,11 @@ func (t sessionRun) skipIfDoneEarlier(steps []lifecycle.Step) []lifecycle.Step {
 				if run == "" && err == nil {
 					return f(ctx)
 				}
-				lifecycle.Remark(ctx, "not repeated: it has succeeded in run "+run)
+				lifecycle.SetStepMessage(ctx, "not repeated: it has succeeded in run "+run)
 				return err
 			}
 		}
-		steps[i].Before, steps[i].Do = unlessDone(s.Before), unlessDone(s.Do)
+		steps[i].Precondition, steps[i].Do = unlessDone(s.Precondition), unlessDone(s.Do)
 	}
 	return steps
 }

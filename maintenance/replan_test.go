@@ -27,10 +27,10 @@ func TestContinuedSessionRepeatsNoActionAndNoRebuild(t *testing.T) {
 			"rebuild": maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker}),
 		}
 		m := maintenance.Session{
-			Hosts: []string{"ncn-w001"}, State: "MAINTENANCE", Workflow: "default", At: maintenance.Time{Time: time.Now()},
+			Hosts: []string{"ncn-w001"}, State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()},
 		}
 		for name := range plugins {
-			m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.Host})
+			m.Actions = append(m.Actions, maintenance.Action{Plugin: name, Type: maintenance.ActionHost})
 		}
 		jobs := job.New(w.Journal(), maintenance.Kind(maintenance.Config{Site: w.Site(), Plugins: plugins}))
 		again := func() error {
@@ -61,7 +61,7 @@ func TestSessionLeavesTheLocalNodeToAnotherDriver(t *testing.T) {
 		note := pluginFromFunc(func(_ context.Context, host string) error { done = append(done, host); return nil })
 		_, err := runSession(t, w, site, map[string]maintenance.Plugin{"note": note}, "ncn-w001", "ncn-w002")
 		require.ErrorAs(t, err, new(*ncn.SelfTargetError))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.Equal(t, []string{"ncn-w002"}, done)
 	})
 }

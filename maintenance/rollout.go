@@ -18,22 +18,22 @@ func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rol
 	}
 	t := sessionRun{c, id, m, &downloadState{fetching: make(chan struct{}, 1)}}
 	r := &rollout.Rollout{
-		Hosts: t.rolloutHosts(), Group: t.actionTypeOf, Plan: t.planRolloutHost, Planner: t.restorePlan, Poll: c.Site.Poll,
-		Policy: rollout.Policy{Width: c.Width, Serial: true, After: map[string][]string{Post: {Host}}, NotBefore: m.At.Time},
+		Hosts: t.rolloutHosts(), Group: t.actionTypeOf, Plan: t.planRolloutHost, Planner: t.restorePlan, PollInterval: c.Site.PollInterval,
+		Policy: rollout.Policy{MaxConcurrent: c.MaxConcurrent, Serial: true, After: map[string][]string{ActionPost: {ActionHost}}, NotBefore: m.StartAt.Time},
 	}
 	if f.Masters > 1 {
-		r.Policy.Width = 1
+		r.Policy.MaxConcurrent = 1
 	}
 	spec, _ := c.operationOf(m)
 	r.CheckDriver = func(host string) error { return c.Site.CheckNotLocal(spec.Op, host) }
 	if spec.Op == ncn.OpRebuild && c.Site.Journal != nil {
-		r.Retries = func(run lifecycle.Status) bool { return !failedInOperation(run) }
+		r.ShouldRetry = func(run lifecycle.Status) bool { return !failedInOperation(run) }
 		r.Replan = func(ctx context.Context, host string, _ []string) (*lifecycle.Plan, error) {
 			return t.planRolloutHost(ctx, host)
 		}
 	}
 	if c.Site.Kube != nil {
-		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return c.Site.OutFor(ctx, spec.Op) }
+		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) { return c.Site.UnavailableNodesFor(ctx, spec.Op) }
 	}
 	return r, nil
 }
@@ -67,27 +67,27 @@ func (t sessionRun) pseudoHostName(kind string) string { return kind + "." + t.I
 
 func (t sessionRun) rolloutHosts() []string {
 	all := slices.Clone(t.Session.Hosts)
-	if len(t.Session.actionsOfType(Pre))+len(t.Session.Download) > 0 {
-		all = slices.Insert(all, 0, t.pseudoHostName(Pre))
+	if len(t.Session.actionsOfType(ActionPre))+len(t.Session.Download) > 0 {
+		all = slices.Insert(all, 0, t.pseudoHostName(ActionPre))
 	}
-	if len(t.Session.actionsOfType(Post)) > 0 {
-		all = append(all, t.pseudoHostName(Post))
+	if len(t.Session.actionsOfType(ActionPost)) > 0 {
+		all = append(all, t.pseudoHostName(ActionPost))
 	}
 	return all
 }
 
 func (t sessionRun) actionTypeOf(host string) string {
 	switch host {
-	case t.pseudoHostName(Pre):
-		return Pre
-	case t.pseudoHostName(Post):
-		return Post
+	case t.pseudoHostName(ActionPre):
+		return ActionPre
+	case t.pseudoHostName(ActionPost):
+		return ActionPost
 	}
-	return Host
+	return ActionHost
 }
 
 func (t sessionRun) planRolloutHost(ctx context.Context, host string) (*lifecycle.Plan, error) {
-	if kind := t.actionTypeOf(host); kind != Host {
+	if kind := t.actionTypeOf(host); kind != ActionHost {
 		return t.planActions(kind)
 	}
 	return t.planHost(ctx, host)
@@ -116,7 +116,7 @@ func (t sessionRun) restorePlan(ctx context.Context, kind string, args, facts js
 func (t sessionRun) planActions(kind string) (*lifecycle.Plan, error) {
 	args, _ := json.Marshal(kind) // cannot fail for a string
 	p := &lifecycle.Plan{ID: t.ID, Kind: actionsKind, Target: t.pseudoHostName(kind), Args: args}
-	if kind == Pre && len(t.Session.Download) > 0 {
+	if kind == ActionPre && len(t.Session.Download) > 0 {
 		p.Steps = append(p.Steps, t.downloadStep())
 	}
 	for _, a := range t.Session.actionsOfType(kind) {
@@ -137,7 +137,7 @@ func (t sessionRun) actionSteps(a Action, host ncn.Host) ([]lifecycle.Step, erro
 	}
 	task := Task{Session: t.ID, Host: host, Action: a, Metadata: t.Session.Metadata}
 	if len(t.Session.Download) > 0 {
-		task.Folder = t.sessionDir(t.ID)
+		task.DownloadDir = t.sessionDir(t.ID)
 	}
 	steps, err := p.Steps(task)
 	steps = slices.Clone(steps)
@@ -184,7 +184,7 @@ func (t sessionRun) insertActions(p *lifecycle.Plan) error {
 			last, restarter = append(last, waitUpStep(host, restarter)), ""
 		}
 	}
-	for _, a := range t.Session.actionsOfType(Host) {
+	for _, a := range t.Session.actionsOfType(ActionHost) {
 		if t.Plugins[a.Plugin].onHost {
 			waitForHost()
 		}
@@ -221,7 +221,7 @@ func keepCordonIfUnknown(p *lifecycle.Plan, actions []lifecycle.Step) {
 	p.Finally[at].Done = func(ctx context.Context) (bool, error) {
 		for _, s := range actions {
 			if r := lifecycle.LastRecord(ctx, s.ID); r.Kind == lifecycle.Unknown || r.Type == lifecycle.RecordIntent {
-				lifecycle.Remark(ctx, p.Target+" stays cordoned, because "+s.ID+" may still be running")
+				lifecycle.SetStepMessage(ctx, p.Target+" stays cordoned, because "+s.ID+" may still be running")
 				return true, nil
 			}
 		}
@@ -271,8 +271,8 @@ func repeatStep(ctx context.Context, s lifecycle.Step) error {
 			return err
 		}
 	}
-	if s.Before != nil {
-		if err := s.Before(ctx); err != nil {
+	if s.Precondition != nil {
+		if err := s.Precondition(ctx); err != nil {
 			return err
 		}
 	}

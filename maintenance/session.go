@@ -22,7 +22,7 @@ type Session struct {
 	// Hosts are maintained in this order. An empty list means all workers of the inventory; nil is refused. The inventory must know each host by exactly the given name, including any domain.
 	Hosts    []string       `json:"hosts"`
 	State    string         `json:"state"`          // must be "MAINTENANCE"
-	At       Time           `json:"maintenance_at"` // when the session begins; a time in the past means at once
+	StartAt  Time           `json:"maintenance_at"` // when the session begins; a time in the past means at once
 	Workflow string         `json:"workflow"`       // "default", or one of [Config.Workflows]
 	Metadata map[string]any `json:"metadata"`       // for the plug-ins, which get numbers as json.Number
 	// Download lists URLs of files that are fetched before the first action. A fragment pins the content: "#sha256=" and 64
@@ -34,15 +34,15 @@ type Session struct {
 // Action runs one plug-in.
 type Action struct {
 	Plugin   string         `json:"plugin"` // a name in [Config.Plugins], or of a program in an archive: see [Config.ArchivePlugins]
-	Type     string         `json:"type"`   // [Pre], [Host] or [Post]
+	Type     string         `json:"type"`   // [ActionPre], [ActionHost] or [ActionPost]
 	Metadata map[string]any `json:"metadata,omitempty"`
 }
 
 // The types of actions.
 const (
-	Pre  = "pre"  // once, before the first host
-	Host = "host" // on every host
-	Post = "post" // once, after the last host
+	ActionPre  = "pre"  // once, before the first host
+	ActionHost = "host" // on every host
+	ActionPost = "post" // once, after the last host
 )
 
 // Time is a time in the API's format: "2018-02-28 06:06:03", which is UTC, or RFC 3339.
@@ -149,7 +149,7 @@ func (c Config) checkSession(m Session) error {
 		return invalid("hosts is missing: list the hosts, or give an empty list for all workers")
 	case m.State != StateWaiting:
 		return invalid("state is %.40q: want %s", m.State, StateWaiting)
-	case m.At.IsZero():
+	case m.StartAt.IsZero():
 		return invalid("maintenance_at is missing: give the time at which the session begins")
 	case m.Workflow != defaultWorkflow && !registered:
 		return invalid("there is no workflow %.40q: want %q", m.Workflow, defaultWorkflow)
@@ -161,9 +161,9 @@ func (c Config) checkSession(m Session) error {
 		case !known && !c.allowsArchivePlugin(m, a.Plugin):
 			names := strings.Join(slices.Sorted(maps.Keys(c.Plugins)), ", ")
 			return invalid("there is no plug-in %.40q; known plug-ins: %s", a.Plugin, cmp.Or(names, "none"))
-		case a.Type != Pre && a.Type != Host && a.Type != Post:
+		case a.Type != ActionPre && a.Type != ActionHost && a.Type != ActionPost:
 			return invalid("the action %s has the type %.40q: want pre, host or post", a.Plugin, a.Type)
-		case a.Type != Host && p.onHost:
+		case a.Type != ActionHost && p.onHost:
 			return invalid("the plug-in %s acts on a host: its type must be host, not %s", a.Plugin, a.Type)
 		case slices.ContainsFunc(m.Actions[:i], same):
 			return invalid("the plug-in %s is named twice for the type %s: name it once", a.Plugin, a.Type)
@@ -194,7 +194,7 @@ func (c Config) checkOperations(m Session) error {
 // operationOf returns the operation on which the run of each host is built, and the plug-in that
 // names it, or "" for the workflow's.
 func (c Config) operationOf(m Session) (spec ncn.Spec, plugin string) {
-	for _, a := range m.actionsOfType(Host) {
+	for _, a := range m.actionsOfType(ActionHost) {
 		if op := c.Plugins[a.Plugin].operation; op != nil {
 			return *op, a.Plugin
 		}

@@ -193,7 +193,7 @@ func TestDocumentedSession(t *testing.T) {
 	}
 	runInSynctest(t, layout, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
-		m.Source, m.Folder = echoSource{}, t.TempDir()
+		m.Source, m.DownloadDir = echoSource{}, t.TempDir()
 		s.broken["os_upgrade overcloud-novacompute-2"] = true
 		id, err := m.jobs().Submit(ctx, mustParseSession(t, seedBody))
 		require.NoError(t, err)
@@ -211,7 +211,7 @@ func TestDocumentedSession(t *testing.T) {
 		require.Equal(t, "overcloud-novacompute-2", d.Hosts[2].Name)
 		require.Contains(t, d.Hosts[2].Message, "no power")
 		require.Equal(t, []string{"prepare", "esw_upgrade overcloud-novacompute-1", "os_upgrade overcloud-novacompute-1", "esw_upgrade overcloud-novacompute-2"}, s.clearFailures())
-		fetched, err := os.ReadFile(filepath.Join(m.Folder, "maintenance-"+id, "ESW1.tar.gz"))
+		fetched, err := os.ReadFile(filepath.Join(m.DownloadDir, "maintenance-"+id, "ESW1.tar.gz"))
 		require.NoError(t, err)
 		require.Equal(t, "https://my.sw.upgrades.com/ESW1.tar.gz", string(fetched))
 
@@ -226,7 +226,7 @@ func TestDocumentedSession(t *testing.T) {
 		require.NoError(t, m.jobs().Delete(ctx, id, "over"))
 		_, err = m.sessionState(ctx, id)
 		require.ErrorIs(t, err, lifecycle.NotFound)
-		left, err := os.ReadDir(m.Folder)
+		left, err := os.ReadDir(m.DownloadDir)
 		require.NoError(t, err)
 		require.Empty(t, left)
 	})
@@ -240,8 +240,8 @@ func TestDeleteWhileItRuns(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
 		session := mustParseSession(t, twoHosts)
-		session.At.Time = time.Now().Add(time.Hour)
-		session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.Host})
+		session.StartAt.Time = time.Now().Add(time.Hour)
+		session.Actions = append(session.Actions, maintenance.Action{Plugin: "reboot", Type: maintenance.ActionHost})
 		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		time.Sleep(time.Hour - time.Minute)
@@ -251,7 +251,7 @@ func TestDeleteWhileItRuns(t *testing.T) {
 		stored, err := job.SpecOf[maintenance.Session](d)
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-w001", "ncn-w002", "ncn-w003"}, stored.Hosts, "the workers were discovered")
-		require.Contains(t, d.WaitsFor, "2026-03-01T09:00:00Z")
+		require.Contains(t, d.WaitReason, "2026-03-01T09:00:00Z")
 		require.ErrorIs(t, m.updateSession(t, id, `{}`), lifecycle.Conflict)
 
 		time.Sleep(3 * time.Minute)
@@ -291,21 +291,21 @@ func TestSecondSessionForTheSameTime(t *testing.T) {
 		session.Hosts = []string{"ncn-w002"}
 		refused(now)
 
-		session.At.Time = time.Now().Add(48 * time.Hour)
+		session.StartAt.Time = time.Now().Add(48 * time.Hour)
 		later, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		session.Actions = nil
 		refused(later)
-		session.At.Time = session.At.Add(-24 * time.Hour)
+		session.StartAt.Time = session.StartAt.Add(-24 * time.Hour)
 		_, err = m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.NoError(t, m.jobs().Delete(ctx, later, "the wrong day"))
-		session.At.Time = session.At.Add(24 * time.Hour)
+		session.StartAt.Time = session.StartAt.Add(24 * time.Hour)
 		_, err = m.jobs().Submit(ctx, session)
 		require.NoError(t, err, "the deleted session keeps no host")
 
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, now))
-		session.At.Time = time.Now()
+		session.StartAt.Time = time.Now()
 		_, err = m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 	})
@@ -315,15 +315,15 @@ func TestSecondSessionForTheSameTime(t *testing.T) {
 func TestHostThatIsOut(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
-		s.TakeOut("ops", "a broken DIMM", "ncn-w002")
+		s.TakeOutOfService("ops", "a broken DIMM", "ncn-w002")
 		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		time.Sleep(time.Hour)
 		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
-		require.Contains(t, d.WaitsFor, "ncn-w002 (cordoned by")
+		require.Contains(t, d.WaitReason, "ncn-w002 (cordoned by")
 		require.Empty(t, s.clearFailures())
-		s.Return("ncn-w002")
+		s.ReturnToService("ncn-w002")
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 	})
 }
@@ -348,17 +348,17 @@ func TestHostOfAnotherRun(t *testing.T) {
 func TestPostActionsWaitForAllHosts(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 4}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
-		m.Width = 2
-		s.TakeOut("ops", "a broken DIMM", "ncn-w002")
+		m.MaxConcurrent = 2
+		s.TakeOutOfService("ops", "a broken DIMM", "ncn-w002")
 		id, err := m.jobs().Submit(ctx, mustParseSession(t, twoHosts))
 		require.NoError(t, err)
 		time.Sleep(5 * time.Hour)
 		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
 		require.Equal(t, "START_MAINTENANCE", maintenance.StateOf(d), d.Message)
-		require.Contains(t, d.WaitsFor, "ncn-w002 (cordoned by")
+		require.Contains(t, d.WaitReason, "ncn-w002 (cordoned by")
 		require.Equal(t, []string{"prepare", "os_upgrade ncn-w001", "os_upgrade ncn-w003", "os_upgrade ncn-w004"}, s.clearFailures())
-		s.Return("ncn-w002")
+		s.ReturnToService("ncn-w002")
 		require.Equal(t, "MAINTENANCE_DONE", waitForSession(t, m, id))
 		require.Equal(t, []string{"os_upgrade ncn-w002", "finalize"}, s.clearFailures())
 	})
@@ -369,14 +369,14 @@ func TestOwnCordonIsNoReasonToWait(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
 		session := mustParseSession(t, twoHosts)
-		session.At.Time = time.Now().Add(time.Hour)
+		session.StartAt.Time = time.Now().Add(time.Hour)
 		session.Actions = nil
 		id, err := m.jobs().Submit(ctx, session)
 		require.NoError(t, err)
 		require.NoError(t, kube.Cordon(ctx, s.Kube(), "ncn-w001", kube.WithOwner(rollout.RunID(id, "ncn-w001"))))
 		d, err := m.jobs().Describe(ctx, id)
 		require.NoError(t, err)
-		require.Equal(t, "the rollout begins at 2026-03-01T09:00:00Z", d.WaitsFor)
+		require.Equal(t, "the rollout begins at 2026-03-01T09:00:00Z", d.WaitReason)
 	})
 }
 
@@ -387,7 +387,7 @@ func TestVerbs(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				m := s.newSessionService(ctx, s.Journal())
 				session := mustParseSession(t, twoHosts)
-				session.Actions = []maintenance.Action{{Plugin: verb, Type: maintenance.Host}, {Plugin: "esw_upgrade", Type: maintenance.Host}, {Plugin: "update_fw", Type: maintenance.Host}}
+				session.Actions = []maintenance.Action{{Plugin: verb, Type: maintenance.ActionHost}, {Plugin: "esw_upgrade", Type: maintenance.ActionHost}, {Plugin: "update_fw", Type: maintenance.ActionHost}}
 				boot := s.Machine("ncn-w002").BootID()
 				id, err := m.jobs().Submit(ctx, session)
 				require.NoError(t, err)
@@ -503,7 +503,7 @@ func FuzzMerge(f *testing.F) {
 	f.Add([]byte(`{"maintenance_at": "9999-12-31T23:59:59-12:00", "metadata": {"a": [null]}}`))
 	c := fakes.New(fakes.Layout{Workers: 2})
 	jobs := job.New(c.Journal(), maintenance.Kind(maintenance.Config{
-		Site: c.Site(), Source: echoSource{}, Folder: f.TempDir(), Plugins: map[string]maintenance.Plugin{"prepare": {}},
+		Site: c.Site(), Source: echoSource{}, DownloadDir: f.TempDir(), Plugins: map[string]maintenance.Plugin{"prepare": {}},
 	}))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		s := mustParseSession(t, twoHosts)
@@ -527,10 +527,10 @@ func TestSessionOfAnotherProgram(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Masters: 3, Workers: 1}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		owner := s.newSessionService(ctx, s.Journal())
 		owner.Workflows = map[string]ncn.Spec{"gentle": {Op: ncn.OpMaintain}}
-		owner.Source, owner.Folder = echoSource{}, t.TempDir()
+		owner.Source, owner.DownloadDir = echoSource{}, t.TempDir()
 		for name, change := range map[string]func(*maintenance.Session){
 			"plug-in": func(m *maintenance.Session) {
-				m.Actions = []maintenance.Action{{Plugin: "os_upgrade", Type: maintenance.Host}}
+				m.Actions = []maintenance.Action{{Plugin: "os_upgrade", Type: maintenance.ActionHost}}
 			},
 			"workflow":  func(m *maintenance.Session) { m.Workflow = "gentle" },
 			"downloads": func(m *maintenance.Session) { m.Download = []string{"https://my.sw.upgrades.com/SW1.tar.gz"} },

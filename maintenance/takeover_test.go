@@ -30,26 +30,26 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 		state lifecycle.State
 		read  []string
 	}{
-		"the same content": {"7.2", lifecycle.Done, []string{"7.2", "7.2", "7.2"}},
-		"other content":    {"7.3", lifecycle.Failed, nil},
+		"the same content": {"7.2", lifecycle.StateDone, []string{"7.2", "7.2", "7.2"}},
+		"other content":    {"7.3", lifecycle.StateFailed, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 				var read []string
 				flash := maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
 					return []lifecycle.Step{{ID: "flash", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
-						content, err := os.ReadFile(filepath.Join(task.Folder, "firmware"))
+						content, err := os.ReadFile(filepath.Join(task.DownloadDir, "firmware"))
 						read = append(read, string(content))
 						return err
 					}}}, nil
 				}}
 				newController := func(content string) *job.Service {
 					return job.New(s.Journal(), maintenance.Kind(maintenance.Config{
-						Site: s.Site(), Plugins: map[string]maintenance.Plugin{"flash": flash}, Source: fixedSource(content), Folder: t.TempDir(),
+						Site: s.Site(), Plugins: map[string]maintenance.Plugin{"flash": flash}, Source: fixedSource(content), DownloadDir: t.TempDir(),
 					}))
 				}
 				session := mustParseSession(t, twoHosts)
-				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.Host}}
+				session.Actions = []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}}
 				session.Download = []string{"https://example.org/firmware"}
 				first := newController("7.2")
 				preview, err := first.DryRun(ctx, session)
@@ -63,7 +63,7 @@ func TestDownloadsAfterATakeover(t *testing.T) {
 						die()
 					}
 				})).Drive(alive, id)
-				require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 
 				err = newController(tt.later).Drive(ctx, id)
 				require.Equal(t, tt.state, lifecycle.StateOf(err), "%v", err)
@@ -103,7 +103,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 						first.Expire()
 						require.NoError(t, w.Journal().Signal(t.Context(), plan.ID, lifecycle.Request{Action: action}))
 						err := lifecycle.Resume(t.Context(), plan.ID, planner, lifecycle.WithJournal(w.Journal()))
-						require.NotEqual(t, lifecycle.Open, lifecycle.StateOf(err))
+						require.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 						require.Equal(t, wantRuns, runs, "by the successor")
 					}
 					site.Exec = runnerFunc(func(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
@@ -112,7 +112,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 						return nodes.Run(ctx, n, c)
 					})
 					err := lifecycle.Run(t.Context(), plan, lifecycle.WithJournal(first))
-					require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+					require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 					require.Equal(t, wantRuns, runs)
 				})
 			})
@@ -126,11 +126,11 @@ type cutOffJournal struct {
 	isCutOff atomic.Bool
 }
 
-func (j *cutOffJournal) Holds(ctx context.Context, lease lifecycle.Lease) error {
+func (j *cutOffJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	if j.isCutOff.Load() {
 		return errors.New("no answer")
 	}
-	return j.Journal.Holds(ctx, lease)
+	return j.Journal.CheckLease(ctx, lease)
 }
 
 // A controller that lives on without its lease ends its program, because a successor runs it again.
@@ -157,7 +157,7 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 			require.NoError(t, pipe.SetReadDeadline(time.Now().Add(2*time.Minute)))
 			_, err = io.ReadAll(pipe)
 			require.NoError(t, err, "the program still runs")
-			require.Equal(t, lifecycle.Open, lifecycle.StateOf(<-ended))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-ended))
 		})
 	}
 }

@@ -83,7 +83,7 @@ func TestRolloutRefusesAliases(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		site := siteWithAliases(w)
 		r := rollout.Rollout{
-			ID: "r1", Hosts: []string{"ncn-w001", "ncn-w001-nmn"}, Policy: rollout.Policy{Width: 1, Budget: rollout.Budget{Total: rollout.Amount{Count: 2}}},
+			ID: "r1", Hosts: []string{"ncn-w001", "ncn-w001-nmn"}, Policy: rollout.Policy{MaxConcurrent: 1, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}},
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				return site.Host(h).Plan(ctx, ncn.OpRebuild, ncn.Worker)
 			},

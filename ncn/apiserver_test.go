@@ -15,10 +15,10 @@ const encryptionDir = "/etc/cray/kubernetes/encryption/"
 
 func encryptSecrets(t *testing.T, w *fakes.Cluster, link string) (masters []string) {
 	masters = []string{"ncn-m001", "ncn-m002", "ncn-m003"}
-	w.Secret("dGVzdA==")
+	w.RegisterSecret("dGVzdA==")
 	for _, m := range masters {
-		require.NoError(t, w.Machine(m).Put(encryptionDir+"d857.yaml", fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}))
-		require.NoError(t, w.Machine(m).Put(encryptionDir+"current.yaml", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: link}))
+		require.NoError(t, w.Machine(m).PutFile(encryptionDir+"d857.yaml", fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}))
+		require.NoError(t, w.Machine(m).PutFile(encryptionDir+"current.yaml", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: link}))
 	}
 	return masters
 }

@@ -37,7 +37,7 @@ func writeNodeFiles(t *testing.T, m *fakes.Machine, all fileContents) {
 		if link, ok := parseSymlink(data); ok {
 			f = fakes.File{Mode: fs.ModeSymlink | 0o777, Link: link, ModTime: time.Now()}
 		}
-		require.NoError(t, m.Put("/"+name, f))
+		require.NoError(t, m.PutFile("/"+name, f))
 	}
 }
 
@@ -163,7 +163,7 @@ func TestBackupPaths(t *testing.T) {
 		for _, bad := range []string{"", "/", "//", ".", "../etc", "opt/../.."} {
 			err := ncn.Backup(t.Context(), host, ncn.Paths(bad))
 			require.ErrorIs(t, err, lifecycle.Invalid, "%q", bad)
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
 		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Paths("/opt/site/", "/root/.ssh"), ncn.Paths("srv/b", "nothing")))
 		latest, err := backup.Latest(t.Context(), site.Backups, "ncn-w001")
@@ -192,8 +192,8 @@ func TestSiteBackupOptions(t *testing.T) {
 		site, m := w.Site(), w.Machine("ncn-w001")
 		tool := fakes.File{Mode: 0o755 | fs.ModeSetuid, Data: []byte("#!/bin/sh\n"), ModTime: time.Now()}
 		link := fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/srv/shared", ModTime: time.Now()}
-		require.NoError(t, m.Put("/opt/site/tool", tool))
-		require.NoError(t, m.Put("/opt/site/shared", link))
+		require.NoError(t, m.PutFile("/opt/site/tool", tool))
+		require.NoError(t, m.PutFile("/opt/site/shared", link))
 		all := func(opts ...backup.Option) error {
 			site.BackupOptions = opts
 			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Paths("opt/site"))
@@ -229,7 +229,7 @@ func TestSealedBackups(t *testing.T) {
 	sealing := agecrypt.Config{Recipients: []string{key.Recipient().String()}}
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
-		w.Secret(key.String())
+		w.RegisterSecret(key.String())
 		site, m := w.Site(), w.Machine("ncn-w001")
 		host := site.Host("ncn-w001")
 		keys := readFile(t, w, "/root/.ssh/authorized_keys")
@@ -262,8 +262,8 @@ func ExampleSite_BackupOptionsOf() {
 	w := newFastCluster(fakes.Layout{Release: fakes.CSM12, Storage: 1})
 	site := withShortWaits(w.Site())
 	site.BackupOptions = []backup.Option{backup.AllowSetID("opt/site")}
-	_ = w.Machine("ncn-s001").Put("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")})
-	_ = w.Machine("ncn-s001").Put("/var/lib/ceph/osd/block", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"})
+	_ = w.Machine("ncn-s001").PutFile("/etc/ceph/ceph.conf", fakes.File{Mode: 0o644, Data: []byte("[global]\n")})
+	_ = w.Machine("ncn-s001").PutFile("/var/lib/ceph/osd/block", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "/dev/ceph/osd-block"})
 	if err := ncn.Backup(ctx, site.Host("ncn-s001")); err != nil {
 		fmt.Println(err)
 		return

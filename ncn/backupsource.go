@@ -46,12 +46,12 @@ func (s sourceSelector) selectSource(ctx context.Context, choice string, erases 
 	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || s.inspected.Wiped == "" && s.inspected.Ceph != "")
 	isSpent := f.Follows != "" && slices.Contains(s.files.Last.Runs, f.Follows) // the choice referred to the system that was erased since
 	switch {
-	case s.files.Doubt != "" && choice == CurrentFiles && canKeep && !isSpent:
+	case s.files.Ambiguity != "" && choice == CurrentFiles && canKeep && !isSpent:
 		f.Source, f.SourceIsChosen = CurrentFiles, true
-	case s.files.Doubt == "", !erases && !s.files.Overwrites:
+	case s.files.Ambiguity == "", !erases && !s.files.Overwrites:
 		f.Source = s.files.Source
 	default:
-		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{f.Node.Name, s.files.Doubt, s.listCandidates(ctx, canKeep)})
+		return lifecycle.Precondition.Errorf("%w", &BackupChoiceError{f.Node.Name, s.files.Ambiguity, s.listCandidates(ctx, canKeep)})
 	}
 	return nil
 }

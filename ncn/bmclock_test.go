@@ -33,7 +33,7 @@ func TestLockedBMC(t *testing.T) {
 			untouched(t, w, k, err)
 			var state *lifecycle.StateError
 			require.ErrorAs(t, err, &state)
-			require.Equal(t, lifecycle.Refused, state.State)
+			require.Equal(t, lifecycle.StateRefused, state.State)
 		})
 	})
 	t.Run("after the plan", func(t *testing.T) {
@@ -68,7 +68,7 @@ func TestUnusableBMC(t *testing.T) {
 	}{
 		"it does not let us in":     {func(w *fakes.Cluster) { w.Fail(fakes.PowerState.On(node), lifecycle.Unauthenticated) }, lifecycle.Unauthenticated, "BMC"},
 		"it has no boot override":   {func(w *fakes.Cluster) { w.Fail(fakes.PowerBoot.On(node), lifecycle.Invalid) }, lifecycle.Invalid, "BMC"},
-		"it is of another machine":  {func(w *fakes.Cluster) { w.Lie(fakes.PowerState.On(node).Times(10_000)) }, lifecycle.Precondition, "reports that the machine is off"},
+		"it is of another machine":  {func(w *fakes.Cluster) { w.MisreportPower(fakes.PowerState.On(node).Times(10_000)) }, lifecycle.Precondition, "reports that the machine is off"},
 		"nobody answers at all now": {func(w *fakes.Cluster) { w.Fail(fakes.PowerState.On(node).Times(10_000), lifecycle.Unavailable) }, lifecycle.Unavailable, "BMC"},
 	} {
 		untouched := func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes, err error) {
@@ -84,7 +84,7 @@ func TestUnusableBMC(t *testing.T) {
 				err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 				untouched(t, w, k, err)
 				require.ErrorIs(t, err, c.kind)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 			})
 		})
 		t.Run(name+", after the plan", func(t *testing.T) {

@@ -45,7 +45,7 @@ func runFailingJob(t *testing.T, w *fakes.Cluster, spec ncn.Spec, node, step str
 		return nil
 	}, nil)
 	jobs := newJobService(w.Site())
-	require.Equal(t, lifecycle.Failed, lifecycle.StateOf(jobs.Run(t.Context(), spec, job.WithID("job"))))
+	require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(jobs.Run(t.Context(), spec, job.WithID("job"))))
 	w.OnCall(nil, nil)
 	return jobs
 }
@@ -92,7 +92,7 @@ func TestContinueRebuildsAFailedNodeWithANewPlan(t *testing.T) {
 func TestContinueDoesNotAcceptANodeWithoutItsFiles(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
 		m := w.Machine("ncn-w001")
-		require.NoError(t, m.Put("/root/.ssh/config", fakes.File{Mode: 0o600, Data: []byte("mine")}))
+		require.NoError(t, m.PutFile("/root/.ssh/config", fakes.File{Mode: 0o600, Data: []byte("mine")}))
 		continueJob(t, runFailingJob(t, w, upgradeSpec(m.Name()), m.Name(), "restore"))
 		text, err := m.ReadFile("/root/.ssh/config")
 		require.NoError(t, err)
@@ -125,7 +125,7 @@ func TestFailedHostIsSkipped(t *testing.T) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: threeWorkers[:2], Role: ncn.Worker}
 		jobs := runFailingJob(t, w, spec, "ncn-w001", "power-off")
 		require.NoError(t, jobs.Skip(t.Context(), "job", "ncn-w001", "its BMC is broken"))
-		require.Equal(t, job.Skipped, hostStates(t, jobs, "job")["ncn-w001"])
+		require.Equal(t, job.HostSkipped, hostStates(t, jobs, "job")["ncn-w001"])
 		continueJob(t, jobs)
 		require.Equal(t, []int{1, 2}, listGenerations(w, spec.Hosts...))
 	})
@@ -195,12 +195,12 @@ func TestControllerLeavesItsOwnNodeToOthers(t *testing.T) {
 				require.NoError(t, err)
 				if begun {
 					ctx, dies := interruptAt(t, "drain")
-					require.Equal(t, lifecycle.Open, lifecycle.StateOf(first.With(dies).Drive(ctx, id)))
+					require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(first.With(dies).Drive(ctx, id)))
 				}
 				calls := len(w.Calls())
 				err = own.Drive(t.Context(), id)
 				require.ErrorAs(t, err, new(*ncn.SelfTargetError))
-				require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 				require.Len(t, w.Calls(), calls)
 
 				require.NoError(t, newJobService(newSiteOnNode(w, "ncn-m003")).Drive(t.Context(), id))
@@ -219,7 +219,7 @@ func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
 			require.ErrorAs(t, own.Run(t.Context(), spec, job.WithID("job")), new(*ncn.SelfTargetError))
 			require.Equal(t, boot, w.Machine(local).BootID())
 			for host, state := range hostStates(t, own, "job") {
-				require.Equal(t, host == local || host == ncn.PostKubernetes, state != job.Done, host)
+				require.Equal(t, host == local || host == ncn.PostKubernetes, state != job.HostDone, host)
 			}
 
 			before, err := own.Describe(t.Context(), "job")
@@ -230,7 +230,7 @@ func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
 			require.NoError(t, own.Serve(serving))
 			after, err := own.Get(t.Context(), "job")
 			require.NoError(t, err)
-			require.Equal(t, before.Last, after.Last, "a server writes no records meanwhile")
+			require.Equal(t, before.Updated, after.Updated, "a server writes no records meanwhile")
 
 			require.NoError(t, newJobService(newSiteOnNode(w, "ncn-m003")).Drive(t.Context(), "job"))
 			require.NotEqual(t, boot, w.Machine(local).BootID())
@@ -244,7 +244,7 @@ func TestRunThatIsResumedOnItsOwnNodeChangesNothingMore(t *testing.T) {
 			p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
 			ctx, dies := interruptAt(t, step)
-			require.Equal(t, lifecycle.Open, lifecycle.StateOf(w.Site().Run(ctx, p, dies)))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(w.Site().Run(ctx, p, dies)))
 			boot := w.Machine("ncn-w001").BootID()
 			require.ErrorAs(t, newSiteOnNode(w, "ncn-w001").Resume(t.Context(), p.ID), new(*ncn.SelfTargetError))
 			require.Equal(t, boot, w.Machine("ncn-w001").BootID())

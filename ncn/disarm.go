@@ -16,7 +16,7 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 		return "", nil
 	}
 	heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node, Open: true})
-	i := slices.IndexFunc(heads, func(h lifecycle.Head) bool {
+	i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool {
 		return !h.ReadOnly && h.Target == node && h.Kind != OpDisarm.Kind()
 	})
 	if i < 0 {

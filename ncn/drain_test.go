@@ -44,14 +44,14 @@ func TestDrainAndUncordon(t *testing.T) {
 		host := w.Site().Host("ncn-w001")
 		p, err := ncn.PredictDrain(t.Context(), host)
 		require.NoError(t, err)
-		require.False(t, p.Empty())
+		require.False(t, p.IsEmpty())
 
 		require.NoError(t, ncn.Drain(t.Context(), host))
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 		p, err = ncn.PredictDrain(t.Context(), host)
 		require.NoError(t, err)
-		require.True(t, p.Empty())
-		out, err := w.Site().Out(t.Context())
+		require.True(t, p.IsEmpty())
+		out, err := w.Site().UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		require.Len(t, out, 1)
 		require.Equal(t, "ncn-w001", out[0].Host)
@@ -65,9 +65,9 @@ func TestDrainAndUncordon(t *testing.T) {
 func TestOutNamesRemovedNodes(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.RemoveNode("ncn-w001")
-		out, err := w.Site().Out(t.Context())
+		out, err := w.Site().UnavailableNodes(t.Context())
 		require.NoError(t, err)
-		require.Equal(t, []lifecycle.Outage{{Host: "ncn-w001", Why: "not in Kubernetes"}}, out)
+		require.Equal(t, []lifecycle.Outage{{Host: "ncn-w001", Reason: "not in Kubernetes"}}, out)
 	})
 }
 
@@ -84,7 +84,7 @@ func TestDrainBlocked(t *testing.T) {
 				told = time.Since(began)
 			}
 		}
-		err := ncn.Drain(t.Context(), site.Host("ncn-w001"), ncn.Draining(ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}))
+		err := ncn.Drain(t.Context(), site.Host("ncn-w001"), ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		var stuck *kube.StuckError
 		require.ErrorAs(t, err, &stuck)
@@ -140,7 +140,7 @@ func TestCancelWhileWaitingForRoom(t *testing.T) {
 		}()
 		time.Sleep(5 * time.Minute)
 		close(stop)
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(<-ended), "a run that is stopped can be resumed")
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(<-ended), "a run that is stopped can be resumed")
 		go func() {
 			ended <- lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
 		}()
@@ -148,7 +148,7 @@ func TestCancelWhileWaitingForRoom(t *testing.T) {
 		asked := time.Now()
 		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now", lifecycle.WithJournal(w.Journal())))
 		err = <-ended
-		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 		require.LessOrEqual(t, time.Since(asked), 10*time.Second)
 		require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 	})
@@ -180,10 +180,10 @@ func TestDrainRefused(t *testing.T) {
 				if tt.spoil != nil {
 					tt.spoil(w, k)
 				}
-				err := ncn.Drain(t.Context(), w.Site().Host(tt.host), ncn.Draining(tt.args))
+				err := ncn.Drain(t.Context(), w.Site().Host(tt.host), ncn.WithDrain(tt.args))
 				require.ErrorIs(t, err, tt.kind)
 				require.ErrorContains(t, err, tt.says)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.Empty(t, w.Calls())
 				runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
 				require.NoError(t, err)
@@ -197,10 +197,10 @@ func TestDrainRefused(t *testing.T) {
 func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		addBlockingBudget(k, "ncn-w001")
-		k.AllowOverride("user")
+		k.AllowBudgetOverride("user")
 		because := "CHG-4711: the owner of user/db agreed"
-		require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001"), ncn.Draining(ncn.DrainArgs{Policy: kube.Policy{
-			EmptyDir: true, Namespaces: map[string]kube.Rule{"user": {Action: kube.Delete, Because: because}},
+		require.NoError(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001"), ncn.WithDrain(ncn.DrainArgs{Policy: kube.Policy{
+			EmptyDir: true, Namespaces: map[string]kube.Rule{"user": {Action: kube.Delete, Reason: because}},
 		}})))
 		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)

@@ -72,7 +72,7 @@ func ExampleKind() {
 	site := withShortWaits(newFastCluster(fakes.Layout{Workers: 3}).Site())
 	jobs := job.New(site.Journal, ncn.Kind(site))
 
-	spec := ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{Width: 2}}
+	spec := ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001", "ncn-w002"}, Policy: rollout.Policy{MaxConcurrent: 2}}
 	fmt.Println(jobs.Run(ctx, spec))
 	spec.DestroyOSDs = true
 	fmt.Println(jobs.Run(ctx, spec))
@@ -117,8 +117,8 @@ func ExampleValidate() {
 	ctx := context.Background()
 	w := newFastCluster(fakes.Layout{Workers: 1})
 	w.FailTest("ncn-w001", "bgp-neighbor")
-	err := ncn.Validate(ctx, withShortWaits(w.Site()).Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Once: true}),
-		ncn.Reporting(func(r *ncn.Report) {
+	err := ncn.Validate(ctx, withShortWaits(w.Site()).Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Once: true}),
+		ncn.WithReport(func(r *ncn.Report) {
 			for _, test := range r.Failed() {
 				fmt.Println(test.Title)
 			}
@@ -170,6 +170,6 @@ func newFastCluster(l fakes.Layout) *fakes.Cluster {
 }
 
 func withShortWaits(site *ncn.Site) *ncn.Site {
-	site.Settle, site.Poll = time.Millisecond, time.Millisecond
+	site.Settle, site.PollInterval = time.Millisecond, time.Millisecond
 	return site
 }

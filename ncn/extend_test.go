@@ -54,7 +54,7 @@ func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
 		forecasts, err := lifecycle.DryRun(t.Context(), plan)
 		require.NoError(t, err)
 		for _, f := range forecasts {
-			require.NotEqual(t, lifecycle.WouldFail, f.Verdict, "%+v", f)
+			require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%+v", f)
 		}
 
 		require.NoError(t, p.runVerb(ncn.Rebuild, opts...))
@@ -187,7 +187,7 @@ func TestRebuildOfADeadStorageNodeOutlastsAnOutage(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-s002", func(t *testing.T, p *nodeFixture) {
 		p.mustRunVerbs(ncn.Backup)
 		p.crashNode()
-		p.site.Poll = 20 * time.Second
+		p.site.PollInterval = 20 * time.Second
 		p.startOutageOfBSS("boot-script", 2*time.Hour)
 		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 	})
@@ -195,7 +195,7 @@ func TestRebuildOfADeadStorageNodeOutlastsAnOutage(t *testing.T) {
 
 func TestSecondCancelEndsTheWaitForAService(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
-		p.site.Poll, p.site.Timeouts.Outage = 20*time.Second, 24*time.Hour
+		p.site.PollInterval, p.site.Timeouts.Outage = 20*time.Second, 24*time.Hour
 		p.startOutageOfBSS("disarm", 24*time.Hour)
 		jobs := newJobService(p.site)
 		id, err := jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: []string{p.name}})
@@ -211,7 +211,7 @@ func TestSecondCancelEndsTheWaitForAService(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		require.Len(t, ended, 1)
-		require.Equal(t, job.NeedsHuman, hostStates(t, jobs, id)[p.name], "the node is still armed")
+		require.Equal(t, job.HostNeedsHuman, hostStates(t, jobs, id)[p.name], "the node is still armed")
 	})
 }
 
@@ -237,7 +237,7 @@ func TestPathsOfTheSiteAreInEveryBackup(t *testing.T) {
 		p.reinstallWithoutRestore()
 		p.site.BackupPaths[lifecycle.Worker] = []string{"/srv/new"}
 		time.Sleep(time.Hour)
-		require.NoError(t, p.machine.Put("/srv/new/notes", fakes.File{Mode: 0o600, Data: []byte("unsaved")}))
+		require.NoError(t, p.machine.PutFile("/srv/new/notes", fakes.File{Mode: 0o600, Data: []byte("unsaved")}))
 		p.requireBackupChoice(ncn.Rebuild)
 
 		p.site.BackupPaths[lifecycle.Worker] = []string{"/"}
@@ -272,7 +272,7 @@ func TestRebuildOutlastsAnOutageOfHSMSCSDOrCPS(t *testing.T) {
 		t.Run(service, func(t *testing.T) {
 			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 				p.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
-				p.site.Poll, p.site.Credentials = 20*time.Second, credentialsFunc(p.BMCCredential)
+				p.site.PollInterval, p.site.Credentials = 20*time.Second, credentialsFunc(p.BMCCredential)
 				p.site.Power = power.Guard(vaultedPower{p.site.Power, p.site.Credentials}, p.Locks())
 				startOutageAfterWipe(p.Cluster, service, time.Hour)
 				p.mustRunVerbs(ncn.Rebuild)
@@ -306,7 +306,7 @@ func TestUnreachableNodeIsNoOutage(t *testing.T) {
 			}
 			return nil
 		}, nil)
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(p.runVerb(ncn.Rebuild)))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(p.runVerb(ncn.Rebuild)))
 		require.EqualValues(t, 2, attempts.Load())
 	})
 }

@@ -38,7 +38,7 @@ type Facts struct {
 
 	recoveryState
 
-	Kube        kube.Memory          `json:"kube,omitzero"`        // the node in Kubernetes; zero if it is not there
+	Kube        kube.NodeSnapshot    `json:"kube,omitzero"`        // the node in Kubernetes; zero if it is not there
 	LeftBy      string               `json:"leftBy,omitempty"`     // the ended run that left the node cordoned
 	Optional    []string             `json:"optional,omitempty"`   // optional transports of the site that the plan uses
 	Images      []string             `json:"images,omitempty"`     // images that the other workers must have

@@ -39,7 +39,7 @@ func TestFaultsGotOver(t *testing.T) {
 	for name, arm := range map[string]func(*fakes.Cluster){
 		"the BMC accepts off and ignores it":       func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node)) },
 		"the BMC accepts on and ignores it":        func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node).After(1)) },
-		"the BMC obeys half a minute later":        func(w *fakes.Cluster) { w.Late(fakes.PowerSet.On(node), 30*time.Second) },
+		"the BMC obeys half a minute later":        func(w *fakes.Cluster) { w.DelayEffect(fakes.PowerSet.On(node), 30*time.Second) },
 		"the answer to off is lost":                func(w *fakes.Cluster) { w.LoseReply(fakes.PowerSet.On(node)) },
 		"the answer to on is lost":                 func(w *fakes.Cluster) { w.LoseReply(fakes.PowerSet.On(node).After(1)) },
 		"the BMC is busy":                          func(w *fakes.Cluster) { w.Fail(fakes.PowerState.On(node).After(2), lifecycle.Unavailable) },
@@ -48,7 +48,7 @@ func TestFaultsGotOver(t *testing.T) {
 		"BSS loses the arming":                     func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).After(1)) },
 		"BSS loses the disarming":                  func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).After(2)) },
 		"the answer of BSS is lost":                func(w *fakes.Cluster) { w.LoseReply(fakes.BSSPatch.On(node)) },
-		"BSS answers from before the write":        func(w *fakes.Cluster) { w.Stale(fakes.BSSGet.On(node).After(6)) },
+		"BSS answers from before the write":        func(w *fakes.Cluster) { w.ServeStale(fakes.BSSGet.On(node).After(6)) },
 		"the connection is cut as the wipe starts": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.wipe-start")) },
 		"the node is not reached during the wipe": func(w *fakes.Cluster) {
 			w.Fail(fakes.Exec.Command("ncn.wipe-look").After(1).Times(2), lifecycle.Unavailable)
@@ -91,26 +91,26 @@ func TestFaultsThatEnd(t *testing.T) {
 	}{
 		"the BMC never obeys": {
 			arm:  func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node).Times(100)) },
-			kind: lifecycle.Timeout, state: lifecycle.Failed, says: "power-off",
+			kind: lifecycle.Timeout, state: lifecycle.StateFailed, says: "power-off",
 		},
 		"the node never fetches its boot script": {
 			arm:  func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node).After(1).Times(100)) },
-			kind: lifecycle.Timeout, state: lifecycle.NeedsHuman, says: "keep it out of service", // it is not registered
+			kind: lifecycle.Timeout, state: lifecycle.StateNeedsHuman, says: "keep it out of service", // it is not registered
 		},
 		"BSS undoes every write": {
 			arm:  func(w *fakes.Cluster) { w.Ignore(fakes.BSSPatch.On(node).Times(100)) },
-			kind: lifecycle.Conflict, state: lifecycle.Failed, says: "boot-parameters",
+			kind: lifecycle.Conflict, state: lifecycle.StateFailed, says: "boot-parameters",
 		},
 		"the disarming fails too": {
 			arm: func(w *fakes.Cluster) {
 				w.Ignore(fakes.PowerSet.On(node).Times(100))
 				w.Fail(fakes.BSSPatch.On(node).After(2).Times(100), lifecycle.Denied)
 			},
-			kind: lifecycle.Timeout, state: lifecycle.NeedsHuman, says: "and then", armed: true,
+			kind: lifecycle.Timeout, state: lifecycle.StateNeedsHuman, says: "and then", armed: true,
 		},
 		"the backup's store is full": {
 			arm:  func(w *fakes.Cluster) { w.Fail(fakes.StorePut.On(node).Times(100), lifecycle.Unavailable) },
-			kind: lifecycle.Unavailable, state: lifecycle.Failed, says: "backup",
+			kind: lifecycle.Unavailable, state: lifecycle.StateFailed, says: "backup",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 		})
 		require.Error(t, planAndRunRebuild(ctx, w, site, nil, lifecycle.WithJournal(first)))
 		time.Sleep(5 * time.Minute)
-		require.NotEmpty(t, w.Machine("ncn-w001").Probe("/dev/sdc"), "not erased yet")
+		require.NotEmpty(t, w.Machine("ncn-w001").ProbeSignature("/dev/sdc"), "not erased yet")
 		began := time.Now()
 		require.NoError(t, lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), lifecycle.WithJournal(w.Journal().Controller("second"))))
 		require.Greater(t, time.Since(began), 5*time.Minute, "it waited for the erasing to end")
@@ -169,7 +169,7 @@ func TestJournalFull(t *testing.T) {
 		})
 		err := planAndRunRebuild(t.Context(), w, site, nil)
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "can be resumed")
 		require.Zero(t, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 		full = false
@@ -189,7 +189,7 @@ func TestStopThenCancel(t *testing.T) {
 				close(stop)
 			}
 		}))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check())
 
@@ -198,7 +198,7 @@ func TestStopThenCancel(t *testing.T) {
 		require.False(t, isArmed(t, w, "ncn-w001"))
 		status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
 		require.NoError(t, err)
-		require.Equal(t, lifecycle.CanceledBy, status.State)
+		require.Equal(t, lifecycle.StateCanceled, status.State)
 		require.Contains(t, status.Message, "changed our minds")
 	})
 }
@@ -232,7 +232,7 @@ func TestDriverThatWakesTooLate(t *testing.T) {
 				require.True(t, took)
 				status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
 				require.NoError(t, err)
-				require.Equal(t, lifecycle.Done, status.State)
+				require.Equal(t, lifecycle.StateDone, status.State)
 				require.Equal(t, 2, w.Machine("ncn-w001").Generation(), "rebuilt once")
 			})
 		})
@@ -250,13 +250,13 @@ func TestWipeThatArrivesAfterACancel(t *testing.T) {
 		pauseInWipe(w, func() error {
 			first.Expire()
 			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "it hangs", lifecycle.WithJournal(second)))
-			inService = w.Machine("ncn-w001").Probe("/dev/sdc")
+			inService = w.Machine("ncn-w001").ProbeSignature("/dev/sdc")
 			return nil
 		})
 		require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
 		time.Sleep(time.Hour)
 		require.NotEmpty(t, inService)
-		require.Equal(t, inService, w.Machine("ncn-w001").Probe("/dev/sdc"))
+		require.Equal(t, inService, w.Machine("ncn-w001").ProbeSignature("/dev/sdc"))
 	})
 }
 
@@ -293,11 +293,11 @@ func (j *failOnceJournal) Records(ctx context.Context, run string) ([]lifecycle.
 	return j.Memory.Records(ctx, run)
 }
 
-func (j *failOnceJournal) Holds(ctx context.Context, lease lifecycle.Lease) error {
+func (j *failOnceJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	if j.reads.Add(1) == j.fails.Load() {
 		return lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "etcd: leader changed")
 	}
-	return j.Memory.Holds(ctx, lease)
+	return j.Memory.CheckLease(ctx, lease)
 }
 
 // A rebuild gets over one failed read of the journal, whichever it is (I12).

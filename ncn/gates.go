@@ -14,7 +14,7 @@ import (
 
 // MayGoDown returns nil if work that takes the node down could begin now, and changes nothing. The
 // other nodes of its role, etcd and Ceph must be able to spare the node, and a drain must be able to
-// evict its pods. Option: [Draining].
+// evict its pods. Option: [WithDrain].
 //
 // Errors: Precondition (names the blocker), Invalid, NotFound, Unavailable.
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
@@ -129,7 +129,7 @@ func (s *Site) gateTransports(role lifecycle.Role) []string {
 func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
 		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Poll: s.pollInterval(), Steady: 6 * s.settleTime(),
-		Drain: []kube.Option{kube.WithPolicy(drain.policyOrDefault()), kube.WithPoll(s.Poll), kube.SkipStrandedPods()},
+		Drain: []kube.Option{kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods()},
 		Ceph:  s.newCephClient().HostStatus, HasEnded: s.hasEnded, Timeouts: s.Timeouts.stepTimeouts(),
 	}
 	if s.Exec != nil {
@@ -144,7 +144,7 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	if s.HealthCommand != "" && !s.isWaived(waiveHealthCommand) {
 		g.CheckHealth = func(ctx context.Context, node lifecycle.Node) error {
 			out, err := machine.Probe(ctx, func(ctx context.Context) (lifecycle.Result, error) {
-				return s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, Reads: true})
+				return s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, ReadOnly: true})
 			})
 			if err != nil && len(out.Stdout) > 0 {
 				return fmt.Errorf("%s: %w", printable.Line(string(out.Stdout), 500), err)
@@ -161,7 +161,7 @@ func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
 		return ""
 	}
 	status, err := lifecycle.StatusOf(ctx, s.Journal, run)
-	if err != nil || status.State == lifecycle.Open {
+	if err != nil || status.State == lifecycle.StateOpen {
 		return ""
 	}
 	return status.Kind
@@ -173,5 +173,5 @@ func (s *Site) hasEnded(ctx context.Context, run string) bool {
 
 func (s *Site) hasUnknownOutcome(ctx context.Context, run string) bool {
 	status, err := lifecycle.StatusOf(ctx, s.Journal, run)
-	return err != nil || status.State == lifecycle.Undecided && opOfKind(status.Kind).restartsInPlace()
+	return err != nil || status.State == lifecycle.StateUnknown && opOfKind(status.Kind).restartsInPlace()
 }

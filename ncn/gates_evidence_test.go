@@ -43,7 +43,7 @@ func cutPower(w *fakes.Cluster, node string) {
 func requireNothingChanged(t *testing.T, w *fakes.Cluster, err error) {
 	t.Helper()
 	require.ErrorIs(t, err, lifecycle.Precondition)
-	require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+	require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 	require.Empty(t, w.Calls())
 }
 
@@ -73,7 +73,7 @@ func TestWipeWithTheWrongKubeconfig(t *testing.T) {
 			other.Kubernetes().ChangeNode(m.Name(), func(n *kube.Node) { n.BootID = "another " + n.BootID })
 		}
 		s.Kube = other.Kube()
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Wipe(t.Context(), s.Host(node), ncn.Worker)))
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Wipe(t.Context(), s.Host(node), ncn.Worker)))
 		require.Empty(t, w.Calls())
 	}, aWorker, "ncn-w003")
 }
@@ -107,7 +107,7 @@ func TestNodesWithTheRoleEtcdKeepTheirQuorum(t *testing.T) {
 // Kubespray permits etcd on a worker, and no label shows that.
 func TestGateRefusesAWorkerThatRunsEtcd(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
-		require.NoError(t, w.Machine(node).Put("/etc/systemd/system/etcd.service", fakes.File{Mode: 0o644}))
+		require.NoError(t, w.Machine(node).PutFile("/etc/systemd/system/etcd.service", fakes.File{Mode: 0o644}))
 		requireNothingChanged(t, w, ncn.Reboot(t.Context(), plainSite(w).Host(node)))
 	}, aWorker)
 }
@@ -212,7 +212,7 @@ func TestOverlappingBudgetsAreRefusedAtPlanning(t *testing.T) {
 // The BMC accepts a reset, and obeys 15 s later.
 func TestShortPollDoesNotShortenIsBack(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		s.Poll = time.Second
+		s.PollInterval = time.Second
 		boot := w.Machine(node).BootID()
 		time.AfterFunc(15*time.Second, w.Machine(node).Reboot)
 		require.NoError(t, s.Host(node).WaitUntilUp(t.Context()))
@@ -241,7 +241,7 @@ func TestRollingRebootLeavesARunningActionAlone(t *testing.T) {
 		plan, err := s.Host(node).Plan(t.Context(), ncn.OpMaintain, ncn.After("safe-to-stop", func(string) []lifecycle.Step { return []lifecycle.Step{lost} }))
 		require.NoError(t, err)
 		plan.Finally = nil // as a maintenance session keeps the cordon
-		require.Equal(t, lifecycle.Undecided, lifecycle.StateOf(s.Run(t.Context(), plan)))
+		require.Equal(t, lifecycle.StateUnknown, lifecycle.StateOf(s.Run(t.Context(), plan)))
 		boot := w.Machine(node).BootID()
 		require.Error(t, runRebootJob(t.Context(), s, 1, node))
 		require.Equal(t, boot, w.Machine(node).BootID())

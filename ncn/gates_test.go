@@ -52,7 +52,7 @@ func stopVerbAfter(t *testing.T, step string, verb verb, h ncn.Host, opts ...ncn
 			close(stop)
 		}
 	})))...)
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "%v", err)
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 	return run
 }
 
@@ -97,7 +97,7 @@ func measureMinimum(w *fakes.Cluster, measure func() int, f func()) int {
 type verb = func(context.Context, ncn.Host, ...ncn.Option) error
 
 func runRebootJob(ctx context.Context, site *ncn.Site, width int, hosts ...string) error {
-	return newJobService(site).Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{Width: width}})
+	return newJobService(site).Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: rollout.Policy{MaxConcurrent: width}})
 }
 
 func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
@@ -113,7 +113,7 @@ func TestRebootJobDrainsBeforeItCutsPower(t *testing.T) {
 		require.NoError(t, runRebootJob(t.Context(), s, 2, "ncn-w001", "ncn-w002", "ncn-w003"))
 		require.Equal(t, 3, countCalls(w, fakes.PowerSet, string(power.ActionSoftOff)))
 		require.Zero(t, countCalls(w, fakes.PowerSet, "off"))
-		out, err := s.Out(t.Context())
+		out, err := s.UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		require.Empty(t, out)
 	}, aWorker)
@@ -168,7 +168,7 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 			other := w.Site()
 			other.Journal = journal.NewMemory()
 			var first, second error
-			require.Zero(t, measureMinimum(w, func() int { masters, ceph := w.Tolerance(); return min(masters, ceph) }, func() {
+			require.Zero(t, measureMinimum(w, func() int { masters, ceph := w.FailureTolerance(); return min(masters, ceph) }, func() {
 				var both sync.WaitGroup
 				both.Go(func() { first = ncn.Reboot(t.Context(), s.Host(node)) })
 				time.Sleep(delay)
@@ -196,7 +196,7 @@ func TestGateIsAskedAgainAfterAResume(t *testing.T) {
 			if node == aWorker {
 				turnOff(t, w, "ncn-w001")
 			}
-			require.Equal(t, lifecycle.Failed, lifecycle.StateOf(s.Resume(t.Context(), run)))
+			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(s.Resume(t.Context(), run)))
 			require.Equal(t, boot, w.Machine(node).BootID())
 			requireNoCall(t, w, "ncn.wipe-start")
 			require.False(t, isCordoned(w, node))
@@ -257,7 +257,7 @@ func TestANodesOwnFaultDoesNotForbidItsRebuild(t *testing.T) {
 		require.ErrorIs(t, ncn.IsBack(t.Context(), s.Host(node)), lifecycle.Precondition)
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host(node), roleByName(node)))
 		require.NoError(t, ncn.IsBack(t.Context(), s.Host(node)))
-		masters, ceph := w.Tolerance()
+		masters, ceph := w.FailureTolerance()
 		require.Equal(t, []int{1, 1, 2}, []int{masters, ceph, w.Machine(node).Generation()})
 	}, "ncn-w001", aWorker, aMaster, aStorage)
 }
@@ -297,7 +297,7 @@ func TestUnhealthyNodeStaysCordoned(t *testing.T) {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node), roleByName(node)), lifecycle.Timeout)
 			require.True(t, isCordoned(w, node))
 			fault = nil
-			again := ncn.Spec{Op: op, Hosts: []string{node}, Role: roleByName(node), Policy: rollout.Policy{Width: 1}}
+			again := ncn.Spec{Op: op, Hosts: []string{node}, Role: roleByName(node), Policy: rollout.Policy{MaxConcurrent: 1}}
 			require.NoError(t, newJobService(s).Run(t.Context(), again))
 			require.False(t, isCordoned(w, node))
 		}, aWorker, aMaster)
@@ -348,7 +348,7 @@ func TestAnotherMachineLeavesAHalfRebuiltMasterAlone(t *testing.T) {
 			run := stopVerbAfter(t, step, ncn.Rebuild, s.Host(node), ncn.Master)
 			other := w.Site()
 			other.Journal = journal.NewMemory()
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node), ncn.AllowErase())))
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Reboot(t.Context(), other.Host(node), ncn.AllowErase())))
 			require.NoError(t, s.Resume(t.Context(), run))
 		}, aMaster)
 	}

@@ -59,7 +59,7 @@ func TestHooks(t *testing.T) {
 					close(stop)
 				}
 			}))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 
 		err = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
 		require.ErrorIs(t, err, lifecycle.Conflict, "without the hooks it is another plan")
@@ -92,7 +92,7 @@ func TestHookThatFails(t *testing.T) {
 // A partition of the system's disk that is somebody else's refuses the rebuild: the armed boot would erase it.
 func TestForeignPartitionOfASystemDisk(t *testing.T) {
 	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-	w.Machine("ncn-w001").Disks(func(d []*fakes.Device) []*fakes.Device {
+	w.Machine("ncn-w001").ChangeDisks(func(d []*fakes.Device) []*fakes.Device {
 		d[0].Children = append(d[0].Children, &fakes.Device{Name: "/dev/sda9", Type: "part", Size: 1 << 38, Signature: "ceph_bluestore"})
 		return d
 	})

@@ -161,7 +161,7 @@ func TestImpostorGetsOnlyTheInspection(t *testing.T) {
 		appear func(s *hostKeyFixture, oldBoot string)
 		want   lifecycle.Kind
 	}{
-		"another node":  {func(s *hostKeyFixture, _ string) { s.Route("ncn-w002", "ncn-w003") }, lifecycle.Precondition},
+		"another node":  {func(s *hostKeyFixture, _ string) { s.Misroute("ncn-w002", "ncn-w003") }, lifecycle.Precondition},
 		"another xname": {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("xname x1") }, lifecycle.Precondition},
 		"another UUID":  {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid 1") }, lifecycle.Precondition},
 		"no UUID":       {func(s *hostKeyFixture, _ string) { s.forgeInspectLine("uuid") }, lifecycle.Precondition},
@@ -209,7 +209,7 @@ func TestNewHostKey(t *testing.T) {
 		s.beforeStep("boot-script", func() {
 			require.NoError(t, s.Journal().Signal(t.Context(), s.lastRun(), lifecycle.Request{Action: lifecycle.ActionCancel}))
 		})
-		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
 		require.Equal(t, []string{s.machine.AuthorizedKey()}, s.stored)
 	})
 	run("is stored for a repair if cloud-init hangs", func(t *testing.T, s *hostKeyFixture) {
@@ -228,13 +228,13 @@ func TestNewHostKey(t *testing.T) {
 			cancel()
 			return ctx.Err()
 		})
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(ncn.Rebuild(ctx, s.host, ncn.Worker)))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(ncn.Rebuild(ctx, s.host, ncn.Worker)))
 		require.NoError(t, s.site.Resume(t.Context(), s.lastRun()))
 		s.requireNewKey(old)
 	})
 	run("needs a runner that stores keys", func(t *testing.T, s *hostKeyFixture) {
 		s.site.Exec = struct{ lifecycle.Runner }{s}
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
 	})
 }
 
@@ -273,7 +273,7 @@ func TestStrictHostKeySources(t *testing.T) {
 			for _, verb := range []verb{ncn.Rebuild, ncn.Wipe} {
 				err := verb(t.Context(), s.host, ncn.Worker)
 				require.ErrorIs(t, err, want)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 			}
 			require.NoError(t, ncn.Uncordon(t.Context(), s.host))
 		})
@@ -294,7 +294,7 @@ func TestStrictHostKeySources(t *testing.T) {
 		require.Empty(t, s.stored)
 
 		require.NoError(t, s.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.AuthorizedKey()}))
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)), "the announcement is stale")
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)), "the announcement is stale")
 	})
 	runHostKeyTest(t, "certified", node, false, func(t *testing.T, s *hostKeyFixture) {
 		s.site.HostKeys, s.signed = ncn.HostKeyCA, 2
@@ -307,7 +307,7 @@ func TestStrictHostKeySources(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		s.beforeStep("boot", cancel)
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(ncn.Rebuild(ctx, s.host, ncn.Worker)))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(ncn.Rebuild(ctx, s.host, ncn.Worker)))
 		s.site.HostKeys = ""
 		require.ErrorIs(t, s.site.Resume(t.Context(), s.lastRun()), lifecycle.Timeout)
 		require.Empty(t, s.stored)

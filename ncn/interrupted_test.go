@@ -151,7 +151,7 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 	}
 	runOnStorageNode(t, "a small disk is added", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 		run := stopStorageRebuildAfter(t, w, "wipe")
-		w.Machine(h.Name).Disks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine(h.Name).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 			small := *disks[3]
 			small.Name, small.WWN, small.Size, small.Children, small.Signature = "/dev/sdi", "0x5000c500a1b2c3d4", disks[0].Size/2, nil, "xfs"
 			return append(disks, &small)
@@ -214,7 +214,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 		"Ceph runs on the old system": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			require.ErrorIs(t, ncn.Restore(t.Context(), h), lifecycle.Precondition)
 			for _, name := range []string{monitorKeyring, "/etc/ceph/ceph.conf"} { // by hand
-				require.NoError(t, w.Machine(h.Name).Put(name, fakes.File{Mode: 0o600}))
+				require.NoError(t, w.Machine(h.Name).PutFile(name, fakes.File{Mode: 0o600}))
 			}
 			w.Machine(h.Name).SetService("ceph.target", true)
 			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Precondition)

@@ -17,7 +17,7 @@ import (
 //	err := jobs.Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts})
 //
 // The service must have the site's journal. Observers and the actor are those of [job.Service.With]. The
-// options [Before], [After] and [Reporting] apply to every job; other options refuse each job.
+// options [Before], [After] and [WithReport] apply to every job; other options refuse each job.
 //
 // Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
 // validates. Only one master or storage node can be out of service, so their width is 1. A
@@ -28,7 +28,7 @@ import (
 // validates the node. A job that would take down the node of this program does all other nodes, and
 // stays open for a program on another node: see [Site.CheckNotLocal].
 //
-// A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of [Site.OutFor] as
+// A job that rebuilds, upgrades, reboots, maintains or drains counts the nodes of [Site.UnavailableNodesFor] as
 // unavailable, and waits for a node that somebody else has cordoned. A job of one node without a
 // policy does not, and so behaves like the verb. After each wave of a job that takes nodes down and
 // returns them, the finished nodes must pass [IsBack].
@@ -68,7 +68,7 @@ func newKind(site *Site, o options) job.Kind {
 			return hostsOf(facts.Members)
 		},
 		Planner: site.newResumePlanner(o), Journal: journal,
-		IgnoresRuns: func(spec Spec) bool { return spec.Op == OpDisarm },
+		IgnoresOpenRuns: func(spec Spec) bool { return spec.Op == OpDisarm },
 	})
 }
 
@@ -176,9 +176,9 @@ func (b batch) checkNode(node, first lifecycle.Node) error {
 	}
 	switch {
 	case op == OpUpgrade:
-	case b.spec.Policy.Width > 1 && op.needsSpareCapacity() && b.spec.Force == "" && node.Role != lifecycle.Worker:
+	case b.spec.Policy.MaxConcurrent > 1 && op.needsSpareCapacity() && b.spec.Force == "" && node.Role != lifecycle.Worker:
 		return lifecycle.Invalid.Errorf("the width is %d, and one %s at a time can be out of service: set it to 1",
-			b.spec.Policy.Width, node.Role)
+			b.spec.Policy.MaxConcurrent, node.Role)
 	case b.spec.Image != nil && isStorage != (first.Role == lifecycle.Storage):
 		return lifecycle.Invalid.Errorf("the node is a %s node, and cannot boot the image of the %s node %s; "+
 			"make a job for each role, or an upgrade", node.Role, first.Role, first.Name)
@@ -238,7 +238,7 @@ func (b batch) newRollout() *rollout.Rollout {
 		return p, wrapRefusal(err, "ncn.Plan", host)
 	}
 	r := &rollout.Rollout{
-		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, Poll: b.site.Poll,
+		Hosts: hostsOf(b.members), Policy: b.spec.Policy, ReadOnly: op == OpValidate, PollInterval: b.site.PollInterval,
 		Group:  func(host string) string { return byHost[host].Group },
 		Plan:   func(ctx context.Context, host string) (*lifecycle.Plan, error) { return plan(ctx, host, nil) },
 		Replan: plan, Planner: b.site.newResumePlanner(options{hooks: b.hooks}), Required: posts, CheckDriver: b.checkNotLocal,
@@ -248,7 +248,7 @@ func (b batch) newRollout() *rollout.Rollout {
 	}
 	// Other operations expect their nodes to be cordoned or off, and would wait for them forever.
 	if (op.returnsNodeToService() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
-		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) { return b.site.OutFor(ctx, op) }
+		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) { return b.site.UnavailableNodesFor(ctx, op) }
 	}
 	if b.checksHealth() {
 		r.Health = b.healthCheck(byHost)

@@ -29,7 +29,7 @@ func TestJobs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 3, Masters: 1})
 		site := w.Site()
-		ctx, policy := t.Context(), rollout.Policy{Width: 2, PerGroup: 1}
+		ctx, policy := t.Context(), rollout.Policy{MaxConcurrent: 2, MaxPerGroup: 1}
 		id, err := newJobService(site).Submit(ctx, ncn.Spec{
 			Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker, Policy: policy,
 			Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"},
@@ -50,7 +50,7 @@ func TestJobs(t *testing.T) {
 		require.NoError(t, err)
 		stop()
 		require.NoError(t, <-served)
-		require.Equal(t, lifecycle.Done, last.State, last.Message)
+		require.Equal(t, lifecycle.StateDone, last.State, last.Message)
 		require.Equal(t, policy, last.Policy)
 		require.Equal(t, "x3000", last.Hosts[0].Group)
 		require.False(t, last.Hosts[1].Started.Before(last.Hosts[0].Ended), "one of a cabinet at a time")
@@ -78,7 +78,7 @@ func TestJobRefused(t *testing.T) {
 		spec ncn.Spec
 		want lifecycle.Kind
 	}{
-		"two masters at a time": {nil, ncn.Spec{Op: ncn.OpReboot, Hosts: master, Policy: rollout.Policy{Width: 2}}, lifecycle.Invalid},
+		"two masters at a time": {nil, ncn.Spec{Op: ncn.OpReboot, Hosts: master, Policy: rollout.Policy{MaxConcurrent: 2}}, lifecycle.Invalid},
 		"no role":               {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: worker}, lifecycle.Invalid},
 		"another role":          {nil, ncn.Spec{Op: ncn.OpRebuild, Hosts: master, Role: ncn.Worker}, lifecycle.Precondition},
 		"unknown node":          {nil, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w009"}}, lifecycle.NotFound},
@@ -99,7 +99,7 @@ func TestJobRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			_, err := cmp.Or(c.jobs, newJobService(w.Site())).Submit(t.Context(), c.spec)
 			require.ErrorIs(t, err, c.want)
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		})
 	}
 }
@@ -114,7 +114,7 @@ func TestVerbIsRefusedWhileAJobClaimsItsHost(t *testing.T) {
 		var locked *lifecycle.LockedError
 		require.ErrorAs(t, err, &locked)
 		require.Equal(t, id, locked.Run)
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		require.Empty(t, w.Calls())
 
 		armByHand(t, w, "ncn-w001")
@@ -160,7 +160,7 @@ func TestOtherDisksThanTheConfirmedOnesAreRefused(t *testing.T) {
 		forecast, err := w.Site().Preflight(t.Context(), spec)
 		require.NoError(t, err)
 		spec.ExpectedDisks = forecast.ExpectedDisks()
-		w.Machine("ncn-w002").Disks(func(d []*fakes.Device) []*fakes.Device {
+		w.Machine("ncn-w002").ChangeDisks(func(d []*fakes.Device) []*fakes.Device {
 			return append(d, &fakes.Device{Name: "/dev/sdx", Type: "disk", Size: 1 << 40, WWN: "0x5000000000000001"})
 		})
 		err = newJobService(w.Site()).Run(t.Context(), spec)

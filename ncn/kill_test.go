@@ -66,7 +66,7 @@ func (k *crashInjector) installHooks(w *fakes.Cluster) {
 }
 
 // rebuildKilledAt kills a rebuild at the given point, resumes it, and returns the injector and the final state.
-func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Role, at int, opts ...ncn.Option) (k *crashInjector, end string, breaches []fakes.Breach) {
+func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Role, at int, opts ...ncn.Option) (k *crashInjector, end string, breaches []fakes.Violation) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(layout)
 		site := w.Site()
@@ -102,7 +102,7 @@ func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Ro
 		case errors.Is(err, lifecycle.Precondition):
 			status, err := lifecycle.StatusOf(t.Context(), w.Journal(), "run-1")
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.Done, status.State, "killed %s", k.where)
+			require.Equal(t, lifecycle.StateDone, status.State, "killed %s", k.where)
 		default:
 			require.NoError(t, err, "killed %s", k.where)
 		}

@@ -151,7 +151,7 @@ func TestRebuildOutlastsAnOutageAfterTheErasing(t *testing.T) {
 	for _, service := range []string{"bss.", "kube.", "etcd.", "store.", "cfs."} {
 		t.Run(service, func(t *testing.T) {
 			runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-				s.Timeouts.Configuration, s.Poll = 10*time.Minute, 20*time.Second
+				s.Timeouts.Configuration, s.PollInterval = 10*time.Minute, 20*time.Second
 				startOutageAfterWipe(w, service, 2*time.Hour)
 				require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-m002"), ncn.Master))
 				require.Equal(t, 2, w.Machine("ncn-m002").Generation())
@@ -167,7 +167,7 @@ func TestLongOutageLeavesTheRunOpen(t *testing.T) {
 		p, err := s.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		err = s.Run(t.Context(), p)
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "BSS")
 
 		time.Sleep(2 * time.Hour)
@@ -192,7 +192,7 @@ func TestSiteCommandsSurroundTheOutage(t *testing.T) {
 		s.BeforeNode[0].Name = "not-installed"
 		require.ErrorAs(t, ncn.Reboot(t.Context(), s.Host("ncn-w001")), new(*lifecycle.ExitError))
 		s.BeforeNode[0].On = "ncn-m009"
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host("ncn-w001"))))
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host("ncn-w001"))))
 		require.Equal(t, boot, w.Machine("ncn-w001").BootID())
 	})
 }

@@ -72,12 +72,12 @@ func (p *planner) guardLocalNode(plan *lifecycle.Plan) {
 		if s.Effect == lifecycle.Read {
 			continue
 		}
-		plan.Steps[i].Before = func(ctx context.Context) error {
+		plan.Steps[i].Precondition = func(ctx context.Context) error {
 			switch {
 			case !lifecycle.InDryRun(ctx):
 				return refusal
-			case s.Before != nil:
-				return s.Before(ctx)
+			case s.Precondition != nil:
+				return s.Precondition(ctx)
 			}
 			return nil
 		}

@@ -73,7 +73,9 @@ func (p *planner) newMasterRunbooks() masterRunbooks {
 		etcd: controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd},
 		first: controlplane.FirstMaster{
 			BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, CheckInService: n.outage.Cluster.CheckInService,
-			InstallDocs: func(ctx context.Context, on machine.Machine) error { return n.docs.Ensure(ctx, s.Inventory, on) },
+			InstallDocs: func(ctx context.Context, on machine.Machine) error {
+				return n.docs.EnsureInstalled(ctx, s.Inventory, on)
+			},
 		},
 		snapshot: files.Backup{
 			Store: s.Backups, Options: s.BackupOptions, Prefix: backup.Prefix("etcd", f.Planned, f.Plan),
@@ -85,14 +87,14 @@ func (p *planner) newMasterRunbooks() masterRunbooks {
 
 func (m masterRunbooks) planRebuild() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	isErasable := step.All(m.first.CheckIsOther, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
+	isErasable := step.All(m.first.CheckNotFirstMaster, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
 		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
 	mayLeave := step.All(n.returnGate.CanReinstall, step.EndDryRun, isErasable) // leaving makes the node's data worthless
 	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, m.etcd.CheckLeft, isErasable)
-	mayBoot := step.All(step.EndDryRun, m.first.CheckIsOther)
+	mayBoot := step.All(step.EndDryRun, m.first.CheckNotFirstMaster)
 	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, mayBoot, n.disks.CheckNoneAdded,
 		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
-	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returnGate.CanReinstall)
+	r.checkAtPlanning(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Prepare, while the node serves.
 	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
@@ -128,8 +130,8 @@ func (m masterRunbooks) planRebuild() (r runbook) {
 // planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
 func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, m.first.CheckIsOther, n.checkSaved)
-	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returnGate.CanReinstall)
+	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, m.first.CheckNotFirstMaster, n.checkSaved)
+	r.checkAtPlanning(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Take the node out.
 	r.addSteps(n.identifyByBMCStep())
@@ -141,7 +143,7 @@ func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 	r.addSteps(n.drain.Step(n.returnGate.CanReinstall))
 	r.addSteps(outage.MayGoDownStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.drain.CheckCordoned, outage.Recheck))
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned, outage.Recheck))
 	r.addSteps(m.etcd.LeaveStep(step.All(mayErase, n.bmc.CheckOff)))
 	r.addSteps(n.kube.RemoveStep())
 
@@ -162,14 +164,14 @@ func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 func (m masterRunbooks) planFinishRebuild() (r runbook) {
 	r.addSteps(m.node.machine.IdentifyStep())
 	m.addReturnSteps(&r)
-	r.addSteps(m.node.kube.UncordonLeftStep())
+	r.addSteps(m.node.kube.UncordonLeftoverStep())
 	return r
 }
 
 func (m masterRunbooks) addReturnSteps(r *runbook) {
 	n := m.node
 	r.addSteps(n.params.DisarmStep("disarm"))
-	r.addSteps(n.outage.MemberStep())
+	r.addSteps(n.outage.EtcdMemberStep())
 	r.addSteps(n.files.RestoreSteps()...)
 	r.addSteps(controlplane.APIServerStep(n.machine))
 	r.addSteps(n.kube.RejoinStep())
@@ -183,10 +185,10 @@ func (m masterRunbooks) addReturnSteps(r *runbook) {
 func (m masterRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
 	r.addFinally(n.params.DisarmStep("final-disarm"))
-	r.addFinally(n.restart.HostKeyAtEndSteps()...)
+	r.addFinally(n.restart.FinalHostKeySteps()...)
 	r.addFinally(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
-	r.addFinally(n.bmc.AtEndStep())
-	r.addFinally(m.etcd.AtEndStep(outage.Cluster, n.disks.MayHaveErased))
+	r.addFinally(n.bmc.CleanupStep())
+	r.addFinally(m.etcd.CleanupStep(outage.Cluster, n.disks.MayHaveErased))
 	r.addFinally(outage.UnlockStep())
 }
 
@@ -201,7 +203,7 @@ func (m masterRunbooks) planPreRebuild() (r runbook) {
 
 func (m masterRunbooks) planPrepareEtcd() (r runbook) {
 	n := m.node
-	r.checkAtPlanning(n.outage.CouldSpare)
+	r.checkAtPlanning(n.outage.PrecheckCapacity)
 
 	r.addSteps(n.machine.IdentifyStep())
 	r.addSteps(n.outage.CanSpareStep())
@@ -217,10 +219,10 @@ func (m masterRunbooks) planPrepareEtcd() (r runbook) {
 
 func (m masterRunbooks) planWipe() (r runbook) {
 	n := m.node
-	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckIsOther) // the node stays armed, and anyone may boot it
+	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckNotFirstMaster) // the node stays armed, and anyone may boot it
 	mayErase := step.All(n.returnGate.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
 		n.outage.Recheck, step.EndDryRun, n.checkSaved)
-	r.checkAtPlanning(isPrepared, n.outage.CouldGoDown, n.returnGate.CanReinstall)
+	r.checkAtPlanning(isPrepared, n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
 	r.addSteps(n.outage.MayGoDownStep())
@@ -230,7 +232,7 @@ func (m masterRunbooks) planWipe() (r runbook) {
 	r.addSteps(n.disks.WipeStep(mayErase))
 	r.addSteps(n.params.ArmStep())
 
-	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(n.bmc.CleanupStep())
 	r.addFinally(n.outage.UnlockStep())
 	return r
 }
@@ -242,7 +244,7 @@ func (m masterRunbooks) planPostRebuildKube() (r runbook) {
 	r.addSteps(controlplane.APIServerStep(n.machine))
 	r.addSteps(n.outage.IsBackStep())
 	r.addSteps(n.files.FinishStep())
-	r.addSteps(n.kube.UncordonLeftStep())
+	r.addSteps(n.kube.UncordonLeftoverStep())
 	return r
 }
 

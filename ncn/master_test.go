@@ -110,7 +110,7 @@ func TestWipeRefusesTheFirstMaster(t *testing.T) {
 		h := w.Site().Host("ncn-m001")
 		require.NoError(t, ncn.PrepareEtcd(t.Context(), h))
 		err := ncn.Wipe(t.Context(), h, ncn.Master)
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "%v", err)
 		require.ErrorContains(t, err, "operation pre-rebuild")
 		require.NoError(t, ncn.PreRebuild(t.Context(), h))
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Master))
@@ -165,7 +165,7 @@ func TestMastersThatAreNeeded(t *testing.T) {
 				before := len(w.Calls())
 				err := c.verb(t.Context(), w.Site().Host(c.host))
 				require.ErrorIs(t, err, lifecycle.Precondition)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.ErrorContains(t, err, c.says)
 				require.Len(t, w.Calls(), before)
 			})
@@ -237,7 +237,7 @@ func TestRebootOfAMasterAndRebuildOfAnother(t *testing.T) {
 				}
 				return nil
 			}, func(fakes.Call) error {
-				if etcd, _ := w.Tolerance(); etcd < 0 {
+				if etcd, _ := w.FailureTolerance(); etcd < 0 {
 					t.Errorf("etcd has lost its quorum")
 				}
 				return nil
@@ -356,7 +356,7 @@ func TestRebootRefusedWhileAnotherRunIsUnreadable(t *testing.T) {
 		site.Journal = unreadableRunJournal{w.Journal(), stopVerbAfter(t, "lock", ncn.Reboot, site.Host("ncn-m003"))}
 		err := ncn.Reboot(t.Context(), site.Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		require.Equal(t, 1, w.Machine("ncn-m002").Generation())
 		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 	})
@@ -368,14 +368,14 @@ func TestMasterThatRefusesItsWipeJoinsAgain(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.EtcdChange && c.Name == "remove" {
-				w.Machine("ncn-m002").Disks(func(disks []*fakes.Device) []*fakes.Device { return appendExtraDisk(disks) })
+				w.Machine("ncn-m002").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { return appendExtraDisk(disks) })
 			}
 			return nil
 		})
 		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-m002"), ncn.Master)
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "appeared since the plan was made")
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.Equal(t, 1, w.Machine("ncn-m002").Generation())
 		requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
 	})
@@ -387,7 +387,7 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2})
 			m := w.Machine(node)
-			m.Disks(func(disks []*fakes.Device) []*fakes.Device {
+			m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 				return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Serial: "STICK", Size: 1 << 34, Children: []*fakes.Device{
 					{Name: "/dev/sdd1", Type: "part", Signature: "vfat", Mount: "/mnt/livecd"},
 					{Name: "/dev/sdd2", Type: "part", Signature: "ext4", Label: "PITDATA", Mount: "/mnt/pitdata"},
@@ -405,13 +405,13 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 func TestMasterWhoseDiskIsHeldJoinsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
-		w.Machine("ncn-m002").Disks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine("ncn-m002").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 			disks[2].Children[0].Children[0].Held = true
 			return disks
 		})
 		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-m002"), ncn.Master)
 		require.ErrorContains(t, err, "volume group etcdvg0 is in use; its services run again; no disk was erased")
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
 		require.False(t, kubeNode(t, w.Kubernetes(), "ncn-m002").Unschedulable)
 	})

@@ -31,7 +31,7 @@ type node struct {
 	params     boot.Params
 	bmc        boot.BMC
 	restart    *boot.Restart
-	returnGate boot.Return
+	returnGate boot.ReturnGate
 	docs       docs.Installer
 	tests      *goss.Validator // nil if the plan runs no tests
 
@@ -87,7 +87,7 @@ func (p *planner) newNode() node {
 	if f.FromDisk && f.isInService() && p.spec.Op == OpReboot {
 		n.restart.Image, n.restart.FromDisk = "", true
 	}
-	n.returnGate = boot.Return{
+	n.returnGate = boot.ReturnGate{
 		Params: n.params, BMC: n.bmc, Inventory: s.Inventory, Kube: s.Kube,
 		Installs: installs, AllowErase: p.spec.AllowErase && !f.NoBMC, Unreachable: f.Unreachable,
 	}

@@ -130,7 +130,7 @@ func (p *planner) commandSteps(when string, names []string, commands []NodeComma
 					return err
 				}
 				if when == "before" && on.Name == node.Name && p.facts.Boot == "" {
-					lifecycle.Remark(ctx, "skipped: the node did not answer at planning")
+					lifecycle.SetStepMessage(ctx, "skipped: the node did not answer at planning")
 					return nil
 				}
 				_, err = p.site.newMachine(on).RunFenced(ctx, lifecycle.Command{

@@ -70,7 +70,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 	hasKube := s.requireTransports(viaKube) == nil
 	if hasKube {
 		kubeErr = callWithTimeout(ctx, func(ctx context.Context) error {
-			all, err := s.Out(ctx)
+			all, err := s.UnavailableNodes(ctx)
 			for _, o := range all {
 				outages[o.Host] = o
 			}
@@ -85,8 +85,8 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 		case kubeErr != nil:
 			o.state.Errors["kubernetes"] = kubeErr.Error()
 		case isOut:
-			o.state.Kubernetes, o.state.CordonedBy = cmp.Or(outage.Why, "out of service"), outage.By
-			o.hasLeftCordon, o.isMissing = s.hasEnded(ctx, outage.By), outage.Why == notInKubernetes
+			o.state.Kubernetes, o.state.CordonedBy = cmp.Or(outage.Reason, "out of service"), outage.By
+			o.hasLeftCordon, o.isMissing = s.hasEnded(ctx, outage.By), outage.Reason == notInKubernetes
 		default:
 			o.state.Kubernetes = "ready"
 		}
@@ -151,7 +151,7 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObserva
 	})
 	ask("journal", s.requireTransports(viaJournal) == nil, func(ctx context.Context) error {
 		heads, err := s.Journal.Find(ctx, lifecycle.Query{Target: node.Name})
-		if i := slices.IndexFunc(heads, func(h lifecycle.Head) bool { return !h.ReadOnly && opOfKind(h.Kind) != "" }); i >= 0 {
+		if i := slices.IndexFunc(heads, func(h lifecycle.RunSummary) bool { return !h.ReadOnly && opOfKind(h.Kind) != "" }); i >= 0 {
 			o.state.LastRun, o.state.LastRunState = heads[i].Run, heads[i].State
 		}
 		return err

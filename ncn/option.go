@@ -10,7 +10,7 @@ import (
 )
 
 // Option changes what a verb does. Most options set a field of [Spec], and the roles are options
-// too. [Before], [After], [Reporting] and [RunWith] carry functions, which a Spec cannot hold. An
+// too. [Before], [After], [WithReport] and [RunWith] carry functions, which a Spec cannot hold. An
 // option that a call would ignore is refused as Invalid.
 type Option interface{ apply(o *options) }
 
@@ -120,9 +120,9 @@ func Force(reason string) Option {
 	return optionFunc(func(o *options) { o.spec.Force = strings.TrimSpace(reason) })
 }
 
-// Draining configures the drain. Default: evict all pods within 15 minutes, and delete their
+// WithDrain configures the drain. Default: evict all pods within 15 minutes, and delete their
 // emptyDir data, which most pods of an NCN have.
-func Draining(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec.Drain = &d }) }
+func WithDrain(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec.Drain = &d }) }
 
 // DocsPackage names the rpm package with the site's documentation that [PostRebuild] and [Rebuild]
 // install: a file on the machine that runs the program, such as /root/docs-csm-latest.noarch.rpm. A
@@ -130,9 +130,11 @@ func Draining(d DrainArgs) Option { return optionFunc(func(o *options) { o.spec.
 // /root/docs-csm-latest.noarch.rpm from a master that has that file.
 func DocsPackage(path string) Option { return optionFunc(func(o *options) { o.spec.Docs = path }) }
 
-// Validating configures a validation. A [Rebuild] ends with a validation if the site has Checks, or
+// WithValidation configures a validation. A [Rebuild] ends with a validation if the site has Checks, or
 // if this option is given.
-func Validating(v ValidateArgs) Option { return optionFunc(func(o *options) { o.spec.Validate = &v }) }
+func WithValidation(v ValidateArgs) Option {
+	return optionFunc(func(o *options) { o.spec.Validate = &v })
+}
 
 // WithBootTimeout limits the waits of a boot, rounded up to seconds: until the node has fetched its
 // boot script, is up, and is back. Default: [Timeouts.Boot].
@@ -140,9 +142,9 @@ func WithBootTimeout(d time.Duration) Option {
 	return optionFunc(func(o *options) { o.spec.BootTimeoutSeconds = int((d + time.Second - 1) / time.Second) })
 }
 
-// Reporting calls f with the result of a validation, whether the tests passed or not. For a resumed
+// WithReport calls f with the result of a validation, whether the tests passed or not. For a resumed
 // run, give the option again.
-func Reporting(f func(*Report)) Option {
+func WithReport(f func(*Report)) Option {
 	return optionFunc(func(o *options) { o.hooks.report = append(o.hooks.report, f) })
 }
 

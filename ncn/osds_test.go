@@ -37,7 +37,7 @@ func TestDestroyOSDs(t *testing.T) {
 		require.Equal(t, 2, w.Machine("ncn-s001").Generation())
 		require.False(t, isArmed(t, w, "ncn-s001"))
 		require.Equal(t, "HEALTH_OK\n", cephHealth(w))
-		osds, _, _ := w.Ceph("osd", "ls-tree", "ncn-s001")
+		osds, _, _ := w.RunCeph("osd", "ls-tree", "ncn-s001")
 		require.Equal(t, "0\n1\n", osds)
 	})
 }
@@ -46,20 +46,20 @@ func TestDestroyOSDs(t *testing.T) {
 func TestDestroyOSDsRefuses(t *testing.T) {
 	disk := func(change func(*fakes.Device)) func(*testing.T, *fakes.Cluster) {
 		return func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").Disks(func(disks []*fakes.Device) []*fakes.Device { change(disks[3]); return disks })
+			w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { change(disks[3]); return disks })
 		}
 	}
 	for name, c := range map[string]struct {
 		spoil func(*testing.T, *fakes.Cluster)
 		says  string
 	}{
-		"too few nodes":             {func(_ *testing.T, w *fakes.Cluster) { w.Ceph("osd", "out", "6", "7") }, "the pool data has 3 copies on as many nodes, and 2 other nodes"},
+		"too few nodes":             {func(_ *testing.T, w *fakes.Cluster) { w.RunCeph("osd", "out", "6", "7") }, "the pool data has 3 copies on as many nodes, and 2 other nodes"},
 		"an OSD of another cluster": {disk(func(d *fakes.Device) { d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1" }), "is not an OSD of this Ceph cluster"},
 		"a file system":             {disk(func(d *fakes.Device) { d.Children, d.Signature = nil, "xfs" }), `carries "xfs"`},
 		"volumes that do not show":  {disk(func(d *fakes.Device) { d.Children, d.Owner = nil, "ceph-1" }), "not active"},
 		"an OSD without a disk":     {disk(func(d *fakes.Device) { d.Children, d.Signature = nil, "" }), "none of its disks has that OSD"},
 		"an OSD of another node": {func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").Disks(func(disks []*fakes.Device) []*fakes.Device {
+			w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 				moved := *disks[3]
 				volume := *moved.Children[0]
 				volume.Name, volume.Tags = "/dev/mapper/ceph--2-osd", strings.Replace(volume.Tags, "osd_id=1", "osd_id=2", 1)
@@ -76,7 +76,7 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
 				require.ErrorContains(t, err, c.says)
 				require.ErrorIs(t, err, lifecycle.Precondition)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.Len(t, w.Calls(), before)
 			})
 		})
@@ -97,7 +97,7 @@ func TestDestroyOSDsGivesBack(t *testing.T) {
 				w := newFourStorageCluster(t)
 				w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
 					if !before && r.Type == lifecycle.RecordResult && r.Step == step {
-						w.Ceph("osd", "in", "0") // somebody needs it
+						w.RunCeph("osd", "in", "0") // somebody needs it
 					}
 					return nil
 				})
@@ -105,7 +105,7 @@ func TestDestroyOSDsGivesBack(t *testing.T) {
 				require.ErrorContains(t, err, "needed again")
 				require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 				require.False(t, isArmed(t, w, "ncn-s001"))
-				dump, _, _ := w.Ceph("osd", "dump")
+				dump, _, _ := w.RunCeph("osd", "dump")
 				require.NotContains(t, dump, " out ")
 			})
 		})
@@ -126,7 +126,7 @@ func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 		err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs())
 		w.OnCall(nil, nil)
 		require.ErrorContains(t, err, "Ceph cannot do without")
-		dump, _, _ := w.Ceph("osd", "dump")
+		dump, _, _ := w.RunCeph("osd", "dump")
 		require.NotContains(t, dump, " out ")
 	})
 }
@@ -143,9 +143,9 @@ func TestCancelDuringTheMove(t *testing.T) {
 		time.Sleep(time.Hour)
 		asked := time.Now()
 		require.NoError(t, lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(site), "not now", lifecycle.WithJournal(w.Journal())))
-		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(<-ended))
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(<-ended))
 		require.LessOrEqual(t, time.Since(asked), time.Minute)
-		dump, _, _ := w.Ceph("osd", "dump")
+		dump, _, _ := w.RunCeph("osd", "dump")
 		require.NotContains(t, dump, " out ")
 	})
 }
@@ -156,7 +156,7 @@ func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 		w := newFourStorageCluster(t)
 		run := stopStorageRebuildAfter(t, w, "boot-device", ncn.DestroyOSDs())
 		turnOff(t, w, "ncn-s001")
-		w.Machine("ncn-s001").Disks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 			added := *disks[3]
 			added.Name, added.WWN, added.Children, added.Signature = "/dev/sdz", "0x5000c500a1b2c3d4", nil, "xfs"
 			return append(disks, &added)

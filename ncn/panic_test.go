@@ -37,7 +37,7 @@ func TestPanicInTheCallersCode(t *testing.T) {
 			began := time.Now()
 			err := ncn.Rebuild(t.Context(), site.Host("ncn-w001"), ncn.Worker)
 			require.ErrorContains(t, err, "panicked: caller's "+what)
-			require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err), err.Error())
+			require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err), err.Error())
 			require.Less(t, time.Since(began), 10*time.Minute, "the step ends at once")
 			n, err := w.Kube().Node(t.Context(), "ncn-w001")
 			require.NoError(t, err)

@@ -16,7 +16,7 @@ import (
 // a plan to a person, check it with [lifecycle.DryRun], or run it with [Site.Run]. A plan describes
 // the cluster as it is now: to work on several nodes, submit the spec as a job; see [Kind].
 //
-// The only options are [Before], [After] and [Reporting]. A Policy is refused, because plans have none.
+// The only options are [Before], [After] and [WithReport]. A Policy is refused, because plans have none.
 //
 // Errors: Invalid, NotFound, and those of the operation's verb, for the first node that is refused.
 func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycle.Plan, error) {
@@ -43,7 +43,7 @@ func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycl
 	return plans, nil
 }
 
-// Planner returns a planner that rebuilds the steps of this package's plans from the journal, for [lifecycle.Resume]. Give the options [Before], [After] and [Reporting] of the original plan; the planner refuses other options. The planner reads nothing from the node or the site's services.
+// Planner returns a planner that rebuilds the steps of this package's plans from the journal, for [lifecycle.Resume]. Give the options [Before], [After] and [WithReport] of the original plan; the planner refuses other options. The planner reads nothing from the node or the site's services.
 func Planner(site *Site, opts ...Option) lifecycle.Planner {
 	return site.newResumePlanner(newOptions(opts))
 }
@@ -63,7 +63,7 @@ type planner struct {
 
 func newPlanner(site *Site, spec Spec, h hooks) *planner {
 	p := &planner{site: newFencedSite(site), spec: spec, hooks: h}
-	p.site.waivers, p.width = &p.spec.Waive, spec.Policy.Width
+	p.site.waivers, p.width = &p.spec.Waive, spec.Policy.MaxConcurrent
 	p.reader = &factReader{site: p.site, spec: &p.spec, facts: &p.facts}
 	return p
 }

@@ -31,7 +31,7 @@ func TestPostRebuild(t *testing.T) {
 		t.Run(node, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 2})
-				w.Confine(node)
+				w.RestrictWritesTo(node)
 				require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine(node).XName()))
 				docs := ncn.DocsPackage(writeDocsPackage(t))
 				host := w.Site().Host(node)
@@ -141,7 +141,7 @@ func TestPostRebuildRefuses(t *testing.T) {
 				err := ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(c.path))
 				require.ErrorIs(t, err, lifecycle.Invalid)
 				require.ErrorContains(t, err, c.says)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.Empty(t, w.Calls())
 			})
 		})
@@ -190,7 +190,7 @@ func TestRebuildInstallsDocs(t *testing.T) {
 		for _, f := range forecast {
 			got[f.Step] = f.Verdict
 		}
-		require.Empty(t, cmp.Diff(lifecycle.WouldDo, got["docs"]))
+		require.Empty(t, cmp.Diff(lifecycle.VerdictWouldRun, got["docs"]))
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
 		nevra, _ := w.Machine("ncn-w001").Package("docs-csm")
 		require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)

@@ -100,7 +100,7 @@ func (c nodeClass) scriptStep(id, summary, help string, paths ...string) lifecyc
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + scriptTimeout, Summary: summary, Help: help,
 		Do: func(ctx context.Context) error {
-			return c.runScriptLocked(ctx, "ncn.csm-script", machine.Counted(paths)...)
+			return c.runScriptLocked(ctx, "ncn.csm-script", machine.PrefixWithCount(paths)...)
 		},
 	}
 }
@@ -120,10 +120,10 @@ func (c nodeClass) runScriptLocked(ctx context.Context, name string, args ...str
 	node := c.machine.Node.Name
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	if e.Target == node || isNil(c.site.Journal) {
-		return c.machine.Change(ctx, name, args...)
+		return c.machine.RunScript(ctx, name, args...)
 	}
 	var lease lifecycle.Lease
-	err := lifecycle.Wait(ctx, "the other run on "+node, c.machine.Interval(), step.CapacityTimeout, func(ctx context.Context) (bool, string, error) {
+	err := lifecycle.Wait(ctx, "the other run on "+node, c.machine.PollInterval(), step.CapacityTimeout, func(ctx context.Context) (bool, string, error) {
 		var err error
 		lease, err = c.site.Journal.Acquire(ctx, node, e.Run+"-on-"+node, lifecycle.DefaultOwner())
 		if errors.As(err, new(*lifecycle.LockedError)) {
@@ -136,5 +136,5 @@ func (c nodeClass) runScriptLocked(ctx context.Context, name string, args ...str
 	}
 	// A failed Release must not fail the step. The lock then ends with this process.
 	defer func() { _ = c.site.Journal.Release(context.WithoutCancel(ctx), lease) }()
-	return c.machine.Change(ctx, name, args...)
+	return c.machine.RunScript(ctx, name, args...)
 }

@@ -46,7 +46,7 @@ func TestPostUpgradeRefusesUnknownImages(t *testing.T) {
 		site := newThreeMasterCluster(t).Site()
 		site.Exec = diskBootRunner{site.Exec}
 		err := ncn.PostUpgrade(t.Context(), site.Host("ncn-m002"))
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "%v", err)
 		require.ErrorContains(t, err, "booted from its disk")
 	})
 }

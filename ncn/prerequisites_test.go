@@ -26,7 +26,7 @@ func runOnRelease(t *testing.T, release fakes.Release, f func(t *testing.T, w *f
 }
 
 func putFile(t *testing.T, w *fakes.Cluster, node, name, text string) {
-	require.NoError(t, w.Machine(node).Put(name, fakes.File{Data: []byte(text), Mode: 0o755}))
+	require.NoError(t, w.Machine(node).PutFile(name, fakes.File{Data: []byte(text), Mode: 0o755}))
 }
 
 const (
@@ -116,7 +116,7 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 			}
 		}},
 		"Ceph's images": {node: "ncn-s002", names: "localhost:5000/ceph/ceph", setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.Ceph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")
+			w.RunCeph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")
 		}},
 		"configuration": {node: "ncn-m002", names: "management-25.3", option: ncn.Configuration("management-25.3")},
 	} {
@@ -227,12 +227,12 @@ func TestTwoISCSITargetsServeThroughoutARollout(t *testing.T) {
 		w.ProjectByISCSI(workers...)
 		renew, renewed := siteCommand(w, "iscsi-sessions")
 		s.AfterNode = []ncn.NodeCommand{renew}
-		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: workers, Policy: rollout.Policy{Width: 3}}
+		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: workers, Policy: rollout.Policy{MaxConcurrent: 3}}
 		forecast, err := s.Preflight(t.Context(), spec)
 		require.NoError(t, err)
 		require.ErrorIs(t, forecast.Nodes[0].Err, lifecycle.Precondition)
 
-		spec.Policy.Width = 1
+		spec.Policy.MaxConcurrent = 1
 		require.NoError(t, job.New(s.Journal, ncn.Kind(s)).Run(t.Context(), spec))
 		require.Equal(t, workers, *renewed)
 	})
@@ -311,7 +311,7 @@ func TestCrashReportDoesNotFailTheRebuild(t *testing.T) {
 			return nil
 		}, nil)
 		require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-s002"), ncn.Storage))
-		health, _, _ := w.Ceph("health")
+		health, _, _ := w.RunCeph("health")
 		require.Equal(t, "HEALTH_OK\n", health)
 	})
 }

@@ -146,7 +146,7 @@ func (r runbook) withoutDryRunAfter(id string) runbook {
 	later := r.steps[slices.Index(stepIDs(r.steps), id)+1:]
 	for _, steps := range [][]lifecycle.Step{later, r.finally} {
 		for i, s := range steps {
-			steps[i].Before = step.All(step.EndDryRun, s.Before)
+			steps[i].Precondition = step.All(step.EndDryRun, s.Precondition)
 			if s.Done != nil {
 				steps[i].Done = func(ctx context.Context) (bool, error) {
 					if lifecycle.InDryRun(ctx) {
@@ -168,7 +168,7 @@ func (n node) identifyByBMCStep() lifecycle.Step {
 // armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
 func (n node) armWhileOffStep(before ...step.Check) lifecycle.Step {
 	arm := n.params.ArmStep()
-	arm.Before = step.All(step.EndDryRun, step.All(before...), n.bmc.CheckOff)
+	arm.Precondition = step.All(step.EndDryRun, step.All(before...), n.bmc.CheckOff)
 	return arm
 }
 
@@ -218,7 +218,7 @@ func (n node) planPostRebuild() (r runbook) {
 }
 
 func (n node) planDrain() (r runbook) {
-	r.checkAtPlanning(n.drain.Outage.CouldEvict, n.drain.Outage.CouldSpare)
+	r.checkAtPlanning(n.drain.Outage.PrecheckEviction, n.drain.Outage.PrecheckCapacity)
 	r.addSteps(n.drain.Step())
 	return r
 }

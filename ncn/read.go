@@ -41,7 +41,7 @@ func (r *factReader) checkPoweredOn(ctx context.Context) error {
 	if r.site.Power == nil {
 		return nil
 	}
-	if off, _ := (boot.BMC{Power: r.site.Power, Machine: r.newMachine()}).Reports(ctx, power.Off); off {
+	if off, _ := (boot.BMC{Power: r.site.Power, Machine: r.newMachine()}).HasPowerState(ctx, power.Off); off {
 		return lifecycle.Precondition.Errorf("%s is off: turn it on, and validate it then", r.facts.Node.Name)
 	}
 	return nil
@@ -92,7 +92,7 @@ func (r *factReader) readRestartState(ctx context.Context) error {
 	case errors.Is(err, lifecycle.Unavailable) && op == OpMaintain:
 		return nil // an action may repair the node from outside
 	case errors.Is(err, lifecycle.Unavailable) && !f.NoBMC:
-		f.Off, err = (boot.BMC{Power: r.site.Power, Machine: r.newMachine()}).Reports(ctx, power.Off)
+		f.Off, err = (boot.BMC{Power: r.site.Power, Machine: r.newMachine()}).HasPowerState(ctx, power.Off)
 		return err
 	default:
 		return err
@@ -139,7 +139,7 @@ func (r *factReader) newEtcd() controlplane.Etcd {
 // stopped after removing it. A cordon that the plan takes over from an ended run is not stored.
 func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	f := r.facts
-	if f.Kube, err = kube.Remember(ctx, r.site.Kube, f.Node.Name, kube.WithOwner(f.Plan)); err != nil {
+	if f.Kube, err = kube.SnapshotNode(ctx, r.site.Kube, f.Node.Name, kube.WithOwner(f.Plan)); err != nil {
 		if errors.Is(err, lifecycle.NotFound) {
 			r.addLostKubeState()
 			return nil
@@ -237,10 +237,10 @@ func (r *factReader) checkImageFitsWipe(ctx context.Context) error {
 	switch old := strings.HasPrefix(next, boot.OldImages); {
 	case err != nil:
 		return err
-	case !old && disk.LacksTables(devices):
+	case !old && disk.LacksPartitionTable(devices):
 		return lifecycle.Precondition.Errorf("the wipe has erased the partition tables, and %s may not boot without "+
 			"them; finish with an image in ncn-images, then upgrade with a rebuild", next)
-	case old && r.spec.Op == OpReboot && !disk.LacksTables(devices):
+	case old && r.spec.Op == OpReboot && !disk.LacksPartitionTable(devices):
 		return lifecycle.Precondition.Errorf("the node was wiped for an image in boot-images, and %s would not be "+
 			"installed; set such an image (operation boot-parameters), or rebuild the node", next)
 	}

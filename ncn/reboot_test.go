@@ -25,10 +25,10 @@ func TestCanceledRebuildKeepsTheHostKey(t *testing.T) {
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
 					if e.Type == lifecycle.EventStep && e.Step == step {
-						require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Because: "wrong rack"}))
+						require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
 					}
 				}))
-				require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 				require.Equal(t, step != "power-on", w.Machine("ncn-w001").Generation() == 2, "disarmed before it fetched its boot script, it keeps its system")
 				require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
 			})
@@ -135,7 +135,7 @@ func TestRebootRefusesAnotherImage(t *testing.T) {
 			host := w.Site().Host(node)
 			require.NoError(t, ncn.SetBootParameters(t.Context(), host, image))
 			err := ncn.Reboot(t.Context(), host)
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "%v", err)
 			require.ErrorContains(t, err, "operation rebuild")
 		}
 	})
@@ -153,10 +153,10 @@ func TestCanceledRebootAfterAWipeDisarms(t *testing.T) {
 				require.NoError(t, err)
 				err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {
 					if e.Type == lifecycle.EventStep && e.Step == step {
-						require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Because: "wrong rack"}))
+						require.NoError(t, w.Journal().Signal(t.Context(), p.ID, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "boss", Reason: "wrong rack"}))
 					}
 				}))
-				require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 				require.Equal(t, !on, isArmed(t, w, "ncn-w001"))
 			})
 		})

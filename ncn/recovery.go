@@ -89,8 +89,8 @@ func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 	node := lifecycle.Node{Name: host}
 	state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.
 		ReadState(ctx, machine.Identity{})
-	if err == nil && (state.Doubt != "" || state.Source == NoFiles) {
-		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one", cmp.Or(state.Doubt, "the node was rebuilt without files"))
+	if err == nil && (state.Ambiguity != "" || state.Source == NoFiles) {
+		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one", cmp.Or(state.Ambiguity, "the node was rebuilt without files"))
 	}
 	if err != nil {
 		return "", lifecycle.Wrap(err, "ncn.FindBackup", host)
@@ -124,7 +124,7 @@ func (r *factReader) readFiles(ctx context.Context) (err error) {
 
 // readNodeToRebuild is readIdentity and readFiles for a node that need not answer.
 func (r *factReader) readNodeToRebuild(ctx context.Context) error {
-	silent := r.newMachine().CheckAnswers(ctx)
+	silent := r.newMachine().CheckReachable(ctx)
 	if silent == nil {
 		if err := r.readIdentity(ctx); err != nil {
 			return err
@@ -159,7 +159,7 @@ func (r *factReader) isServing(ctx context.Context) bool {
 	}
 	n, err := r.site.Kube.Node(ctx, r.facts.Node.Name)
 	ready, _ := n.Ready()
-	isNew := kubenode.HasLost(kube.Memory{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
+	isNew := kubenode.HasLostLabels(kube.NodeSnapshot{UID: n.UID, Annotations: n.Annotations}, r.files.Last.Kube)
 	return ready && !n.Unschedulable && !isNew || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
@@ -239,7 +239,7 @@ func (r *factReader) planBackup(ctx context.Context) (err error) {
 	switch {
 	case r.files.OnNode:
 		r.updateRecord(r.facts.Backup)
-	case r.files.Doubt != "":
+	case r.files.Ambiguity != "":
 		r.updateRecord("")
 	default:
 		r.updateRecord(r.files.Source)
@@ -289,7 +289,7 @@ func (r *factReader) planBackupBeforeBoot(ctx context.Context) error {
 		return err
 	}
 	if f.Node.Role == lifecycle.Storage {
-		if state, err := r.newBackup().CheckSource(ctx, r.files); err != nil || state.Doubt == "" {
+		if state, err := r.newBackup().CheckSource(ctx, r.files); err != nil || state.Ambiguity == "" {
 			return err
 		}
 	}
@@ -301,7 +301,7 @@ func (r *factReader) planBackupBeforeBoot(ctx context.Context) error {
 		f.Source, f.SourceIsChosen = f.Backup, f.Record.Source == ""
 		return err
 	}
-	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.Newest() && r.files.Doubt == "" {
+	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.Newest() && r.files.Ambiguity == "" {
 		return r.planBackupFor(ctx, source) // keep the source that the wipe selected
 	}
 	return r.planBackupFor(ctx, "")
@@ -322,7 +322,7 @@ func (r *factReader) planRestore(ctx context.Context) error {
 		return nil
 	}
 	if r.spec.Backup == "" && r.files.Source == NoFiles {
-		r.files.Doubt = "the node was rebuilt without a backup"
+		r.files.Ambiguity = "the node was rebuilt without a backup"
 	}
 	return r.newSourceSelector().selectSource(ctx, r.spec.Backup, false)
 }
@@ -380,7 +380,7 @@ func parseImage(root string) *bss.Image {
 func (r *factReader) addLostKubeState() {
 	now, had := &r.facts.Kube, r.files.Last.Kube
 	r.hasReadKube = true
-	if r.isKubeLost = kubenode.HasLost(*now, had); !r.isKubeLost {
+	if r.isKubeLost = kubenode.HasLostLabels(*now, had); !r.isKubeLost {
 		return
 	}
 	now.Node = r.facts.Node.Name
@@ -435,7 +435,7 @@ func (p *planner) checkFilesUnchanged(ctx context.Context) error {
 	if err == nil && isChecked {
 		now.files, err = now.newBackup().CheckSource(ctx, now.files)
 	}
-	if err == nil && (now.files.Newest() != f.Newest || now.files.OnNode == f.LacksFiles || isChecked && now.files.Doubt != "") {
+	if err == nil && (now.files.Newest() != f.Newest || now.files.OnNode == f.LacksFiles || isChecked && now.files.Ambiguity != "") {
 		err = lifecycle.Precondition.Errorf("the node's files or backups have changed since the plan was made; make a new plan")
 	}
 	return err

@@ -67,7 +67,7 @@ func (p *nodeFixture) withOtherJournal() *nodeFixture {
 	other := *p
 	other.site = p.Site()
 	other.site.Journal = journal.NewMemory()
-	p.Watch(other.site.Journal, nil)
+	p.WatchStores(other.site.Journal, nil)
 	return &other
 }
 
@@ -115,7 +115,7 @@ func (p *nodeFixture) backedUpPath() string {
 }
 
 func (p *nodeFixture) writeFile(text string) {
-	require.NoError(p.t, p.machine.Put(p.backedUpPath(), fakes.File{Mode: 0o600, Data: []byte(text)}))
+	require.NoError(p.t, p.machine.PutFile(p.backedUpPath(), fakes.File{Mode: 0o600, Data: []byte(text)}))
 }
 
 func (p *nodeFixture) readFile() string {
@@ -135,7 +135,7 @@ func (p *nodeFixture) requireInService(text string) {
 	require.NoError(p.t, ncn.IsBack(p.t.Context(), p.site.Host(p.name)))
 	require.Empty(p.t, repairsOf(p.t, p.site, p.name))
 	require.False(p.t, !p.isStorage() && isCordoned(p.Cluster, p.name))
-	masters, storage := p.Tolerance()
+	masters, storage := p.FailureTolerance()
 	require.Equal(p.t, []int{1, 1}, []int{masters, storage})
 	require.Empty(p.t, p.Check())
 }
@@ -145,7 +145,7 @@ func (p *nodeFixture) requireRefused(v verb, opts ...ncn.Option) error {
 	p.t.Helper()
 	calls := len(p.Calls())
 	err := p.runVerb(v, opts...)
-	require.Equal(p.t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
+	require.Equal(p.t, lifecycle.StateRefused, lifecycle.StateOf(err), "%v", err)
 	require.Len(p.t, p.Calls(), calls)
 	return err
 }
@@ -287,7 +287,7 @@ func TestRollbackOfANodeInService(t *testing.T) {
 	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 		first := p.runningImage()
 		require.NoError(t, p.runVerb(ncn.Rebuild, goodImage()))
-		p.site.Retain = &backup.Keep{Last: 1}
+		p.site.Retain = &backup.RetentionPolicy{Last: 1}
 		p.mustRunVerbs(ncn.Backup, ncn.Rebuild)
 		p.writeFile("newer")
 		p.mustRunVerbs(ncn.Rollback)

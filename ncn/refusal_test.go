@@ -26,7 +26,7 @@ func planAndRunRebuild(ctx context.Context, w *fakes.Cluster, site *ncn.Site, be
 }
 
 func changeDisks(c *fakes.Cluster, change func([]*fakes.Device) []*fakes.Device) func() {
-	return func() { c.Machine("ncn-w001").Disks(change) }
+	return func() { c.Machine("ncn-w001").ChangeDisks(change) }
 }
 
 func appendExtraDisk(disks []*fakes.Device) []*fakes.Device {
@@ -57,7 +57,7 @@ func TestRefusals(t *testing.T) {
 		says    []string
 	}{
 		"wrong host key": {
-			before: func(w *fakes.Cluster, _ *ncn.Site) { w.Route("ncn-w001", "ncn-w002") },
+			before: func(w *fakes.Cluster, _ *ncn.Site) { w.Misroute("ncn-w001", "ncn-w002") },
 			kind:   lifecycle.Denied, says: []string{"host key", "console"},
 		},
 		"right key, wrong xname": {
@@ -230,7 +230,7 @@ func TestRefusals(t *testing.T) {
 				}
 				err := c.call(t.Context(), w, site)
 				require.ErrorIs(t, err, c.kind)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.ErrorContains(t, err, "nothing was changed")
 				for _, word := range c.says {
 					require.ErrorContains(t, err, word)
@@ -247,7 +247,7 @@ func TestBackupThatDoesNotReadBack(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "archive.tar.zst") {
-				w.Corrupt("archive")
+				w.CorruptObjects("archive")
 			}
 			return nil
 		})

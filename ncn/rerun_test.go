@@ -95,7 +95,7 @@ func TestRebuildRefusesWhenTheOnlyFilesAreUnreadable(t *testing.T) {
 
 		require.NoError(t, backup.Remove(t.Context(), w.Backups(), first.Prefix))
 		err = ncn.Rebuild(t.Context(), host, ncn.Worker)
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "%v", err)
 		require.ErrorAs(t, err, new(*ncn.BackupChoiceError))
 		require.NoError(t, ncn.Rebuild(t.Context(), host, ncn.Worker, ncn.FromBackup(ncn.CurrentFiles)))
 	})
@@ -194,7 +194,7 @@ func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2})
 			err := rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, step)
-			require.NotEqual(t, lifecycle.NeedsHuman, lifecycle.StateOf(err), "%v", err)
+			require.NotEqual(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err), "%v", err)
 			cordoned(t, w)
 		})
 	}
@@ -202,7 +202,7 @@ func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2, Boot: boot})
 			err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker)
-			require.Equal(t, lifecycle.NeedsHuman, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, out)
 		})
 	}
@@ -210,16 +210,16 @@ func TestHalfInstalledNodeIsOutOfService(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2})
 			err := rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "remove")
-			require.Equal(t, lifecycle.NeedsHuman, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, out)
 		})
 	})
 	t.Run("turned on too late", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Workers: 2})
-			w.Late(fakes.PowerSet.On("ncn-w001").After(1).Times(100), 40*time.Minute)
+			w.DelayEffect(fakes.PowerSet.On("ncn-w001").After(1).Times(100), 40*time.Minute)
 			err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.Worker)
-			require.Equal(t, lifecycle.NeedsHuman, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateNeedsHuman, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, out)
 		})
 	})

@@ -77,7 +77,7 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 	case installs && s.role == lifecycle.Storage:
 		s.mayBoot = s.storage.checkInstallKeepsOSDs
 	case installs && s.role == lifecycle.Master:
-		s.mayBoot = p.newMasterRunbooks().first.CheckIsOther
+		s.mayBoot = p.newMasterRunbooks().first.CheckNotFirstMaster
 	case !installs || !wasArmed: // else a worker is meant to erase itself
 		s.mayBoot = s.node.params.CheckKeepsSystem
 	}
@@ -112,7 +112,7 @@ func (s restartRunbooks) planRebootInService() (r runbook) {
 	s.addOutOfServiceSteps(&r, canReturn)
 	switch {
 	case s.state.NoBMC:
-		r.addSteps(n.restart.CommandSteps(mayTurnOff)...)
+		r.addSteps(n.restart.RebootCommandSteps(mayTurnOff)...)
 	case s.state.NoBSS:
 		r.addSteps(n.restart.ShutdownStep(mayTurnOff))
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
@@ -132,7 +132,7 @@ func (s restartRunbooks) planRebootInService() (r runbook) {
 	r.addSteps(outage.IsBackStep())
 
 	if !s.state.NoBMC {
-		r.addFinally(n.restart.PowerOnAtEndStep(n.params.CheckKeepsSystem))
+		r.addFinally(n.restart.FinalPowerOnStep(n.params.CheckKeepsSystem))
 	}
 	s.addFinalUncordonAndUnlock(&r)
 	return r
@@ -144,7 +144,7 @@ func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	canReturn := step.All(n.bmc.CheckPermitted, n.returnGate.CanBoot)
 	mayTurnOff := step.All(s.mayBoot, s.checkWasOn, s.checkNoDiskAdded, n.outage.Recheck)
 	if isRunning {
-		r.checkAtPlanning(s.mayBoot, n.outage.CouldGoDown, canReturn)
+		r.checkAtPlanning(s.mayBoot, n.outage.PrecheckShutdown, canReturn)
 		s.addGateSteps(&r)
 	} else {
 		r.checkAtPlanning(s.mayBoot, n.outage.CheckNotInUse, canReturn)
@@ -170,7 +170,7 @@ func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	r.addSteps(n.restart.BootScriptStep())
 	r.addSteps(n.restart.WaitSteps()...)
 	if s.role == lifecycle.Master {
-		r.addSteps(n.outage.MemberStep())
+		r.addSteps(n.outage.EtcdMemberStep())
 	}
 
 	s.addReturnSteps(&r)
@@ -178,7 +178,7 @@ func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	if s.state.Armed {
 		r.addFinally(skipUnlessTurnedOn(n.params.DisarmStep("final-disarm")))
 	}
-	r.addFinally(n.restart.HostKeyAtEndSteps()...)
+	r.addFinally(n.restart.FinalHostKeySteps()...)
 	if s.mayResetOverlays {
 		r.addFinally(skipUnlessTurnedOn(n.params.KeepOverlayStep("final-overlay-keep")))
 	}
@@ -195,7 +195,7 @@ func (s restartRunbooks) addReturnSteps(r *runbook) {
 	}
 	r.addSteps(s.node.outage.IsBackStep())
 	if s.role != lifecycle.Storage {
-		r.addSteps(s.node.kube.UncordonLeftStep())
+		r.addSteps(s.node.kube.UncordonLeftoverStep())
 	}
 }
 
@@ -231,7 +231,7 @@ func (s restartRunbooks) planPowerCycle() (r runbook) {
 	}
 	r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 
-	r.addFinally(n.restart.PowerOnAtEndStep(n.params.CheckKeepsSystem))
+	r.addFinally(n.restart.FinalPowerOnStep(n.params.CheckKeepsSystem))
 	if isGated {
 		s.addFinalUnlock(&r)
 	}
@@ -259,10 +259,10 @@ func (s restartRunbooks) addOutOfServiceSteps(r *runbook, canReturn step.Check) 
 		if n.kube.LeftBy != "" {
 			drain.Done = nil // the Finally steps, which undo the cordon, run only after a step with an effect
 		}
-		r.checkAtPlanning(outage.CouldEvict)
+		r.checkAtPlanning(outage.PrecheckEviction)
 		r.addSteps(drain)
 	}
-	r.checkAtPlanning(outage.CouldGoDown, canReturn)
+	r.checkAtPlanning(outage.PrecheckShutdown, canReturn)
 	r.addSteps(outage.MayGoDownStep(canReturn, n.params.CheckKeepsSystem))
 }
 
@@ -326,7 +326,7 @@ func (s restartRunbooks) checkCordoned(ctx context.Context) error {
 func skipUnlessTurnedOn(s lifecycle.Step) lifecycle.Step {
 	done := s.Done
 	s.Done = func(ctx context.Context) (bool, error) {
-		if !lifecycle.InDryRun(ctx) && !step.Tried(ctx, "power-on") {
+		if !lifecycle.InDryRun(ctx) && !step.WasAttempted(ctx, "power-on") {
 			return true, nil
 		}
 		return done(ctx)

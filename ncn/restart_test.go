@@ -87,7 +87,7 @@ func TestCanceledRebootReturnsTheNode(t *testing.T) {
 	for _, step := range []string{"drain", "power-off", "power-on"} {
 		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			_, err := cancelVerbAfter(t, w, step, ncn.OpReboot, s.Host(node))
-			require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
+			require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 			require.NoError(t, ncn.IsBack(t.Context(), s.Host(node)))
 			require.False(t, isCordoned(w, node))
 		}, aWorker, aMaster)
@@ -123,7 +123,7 @@ func TestKilledRebootBootsOnce(t *testing.T) {
 				require.NoError(t, err)
 				boots[w.Machine(node).BootID()] = true
 				measureMinimum(w, func() int { boots[w.Machine(node).BootID()] = true; return 0 }, func() {
-					if err = s.Run(ctx, p); lifecycle.StateOf(err) == lifecycle.Open {
+					if err = s.Run(ctx, p); lifecycle.StateOf(err) == lifecycle.StateOpen {
 						killed = true
 						time.Sleep(time.Duration(point%2) * 10 * time.Minute)
 						err = s.Resume(t.Context(), p.ID)
@@ -210,7 +210,7 @@ func (b nodeHostedBSS) Get(ctx context.Context, host string) (bss.Entry, error) 
 func TestRebootTurnsTheNodeOnWithoutBSS(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		s.BSS = nodeHostedBSS{s.BSS, w.Machine(node)}
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
 		time.Sleep(time.Hour)
 		require.True(t, w.Machine(node).Up())
 	}, aWorker)
@@ -224,7 +224,7 @@ func TestRebootRefusesANewLiveDir(t *testing.T) {
 			e.Params = p.String()
 			return err
 		}))
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
 	}, "ncn-m001", aStorage)
 }
 
@@ -250,7 +250,7 @@ func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
 			})
 			p, err := s.Host(node).Plan(ctx, ncn.OpReboot)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.Open, lifecycle.StateOf(s.Run(ctx, p)))
+			require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(s.Run(ctx, p)))
 			if canceled {
 				_ = lifecycle.Cancel(t.Context(), p.ID, ncn.Planner(s), "test", lifecycle.WithJournal(s.Journal))
 			} else {

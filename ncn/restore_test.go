@@ -39,7 +39,7 @@ func TestRestoreMendsEverything(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Storage: 1})
 				host, m := w.Site().Host("ncn-s001"), w.Machine("ncn-s001")
 				writeNodeFiles(t, m, fileContents{"etc/ceph/ceph.conf": "[global]\n", osd[1:] + "/keyring": "k", osd[1:] + "/block": "-> /dev/ceph/osd"})
-				require.NoError(t, m.Put(osd, fakes.File{Mode: fs.ModeDir | 0o750, UID: 167, GID: 167, ModTime: time.Now()}))
+				require.NoError(t, m.PutFile(osd, fakes.File{Mode: fs.ModeDir | 0o750, UID: 167, GID: 167, ModTime: time.Now()}))
 				require.NoError(t, ncn.Backup(t.Context(), host))
 				m.SetService("ceph.target", false)
 				was, err := m.Lstat(tt.path)
@@ -47,7 +47,7 @@ func TestRestoreMendsEverything(t *testing.T) {
 
 				changed := was
 				tt.change(&changed)
-				require.NoError(t, m.Put(tt.path, changed))
+				require.NoError(t, m.PutFile(tt.path, changed))
 				require.NoError(t, ncn.Restore(t.Context(), host))
 				is, err := m.Lstat(tt.path)
 				require.NoError(t, err)
@@ -117,7 +117,7 @@ func TestRestoreTakesTheNodesOwnBackup(t *testing.T) {
 			err = ncn.Restore(t.Context(), site.Host("ncn-w001"), ncn.FromBackup(prefix))
 			require.ErrorIs(t, err, lifecycle.NotFound)
 			require.ErrorContains(t, err, prefix+" is not a complete backup of ncn-w001")
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		}
 		require.Contains(t, readFile(t, w, "/root/.ssh/id_rsa"), "ncn-w001")
 		require.NoError(t, ncn.Restore(t.Context(), site.Host("ncn-w002"), ncn.FromBackup(theirs.Prefix)))

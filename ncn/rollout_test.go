@@ -31,7 +31,7 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		var mu sync.Mutex
 		begun := map[string]time.Time{}
 		r := rollout.Rollout{
-			ID: "r1", Policy: rollout.Policy{Width: 2, MaxUnavailable: rollout.Amount{Count: 3}}, Hosts: hosts, Out: w.Out, Poll: poll,
+			ID: "r1", Policy: rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 3}}, Hosts: hosts, Unavailable: w.UnavailableNodes, PollInterval: poll,
 			Plan: func(ctx context.Context, h string) (*lifecycle.Plan, error) {
 				mu.Lock()
 				begun[h] = time.Now()
@@ -42,11 +42,11 @@ func TestRolloutWaitsForOthers(t *testing.T) {
 		}
 		time.AfterFunc(8*time.Minute, func() {
 			took = time.Now()
-			w.TakeOut("ops", "a broken switch", hosts[3:]...)
+			w.TakeOutOfService("ops", "a broken switch", hosts[3:]...)
 		})
 		time.AfterFunc(3*time.Hour, func() {
 			returned = time.Now()
-			w.Return(hosts...)
+			w.ReturnToService(hosts...)
 		})
 		var why []string
 		require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(w.Journal()), lifecycle.WithObserver(func(e lifecycle.Event) {

@@ -19,7 +19,7 @@ func (s *Site) Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Opt
 }
 
 // Resume continues an interrupted single run. The run's ID is in the error, and in Site.Journal.
-// Give the options [Before], [After] and [Reporting] of the first call again. The only other option
+// Give the options [Before], [After] and [WithReport] of the first call again. The only other option
 // is [RunWith].
 func (s *Site) Resume(ctx context.Context, run string, opts ...Option) error {
 	o := newOptions(opts)
@@ -72,6 +72,6 @@ func wrapRefusal(err error, op, host string) error {
 	if err == nil {
 		return nil
 	}
-	cause := &lifecycle.StateError{State: lifecycle.Refused, Err: err}
+	cause := &lifecycle.StateError{State: lifecycle.StateRefused, Err: err}
 	return &lifecycle.Error{Op: op, Host: host, Kind: lifecycle.KindOf(err), Err: cause}
 }

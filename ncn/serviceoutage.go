@@ -42,7 +42,7 @@ func (w serviceWatch) newRecovery() func(context.Context, error) (bool, error) {
 }
 
 func (w serviceWatch) isErased(ctx context.Context) bool {
-	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.Tried(ctx, "arm") || step.Tried(ctx, "overlay-reset")
+	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "arm") || step.WasAttempted(ctx, "overlay-reset")
 }
 
 // awaitServices waits until all services answer again, and reports whether they do. A cancel ends the wait; a Finally step needs a second cancel.

@@ -47,7 +47,7 @@ type Site struct {
 	// [backup.Retain]. The new backup always stays. Nothing is removed unless the new backup has the
 	// node's files: not while a node was installed and never restored. A failed removal fails the step.
 	// Snapshots of etcd are never removed. Default: all backups stay.
-	Retain *backup.Keep
+	Retain *backup.RetentionPolicy
 
 	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A resumed
 	// run keeps the source of its plan.
@@ -60,7 +60,7 @@ type Site struct {
 	// IMS looks up the images in boot-images. Without IMS, a plan that erases a node for such an image is refused.
 	IMS Images
 
-	// Checks runs tests on nodes. If Checks is nil, a rebuild ends with a validation only if [Validating] is given, and
+	// Checks runs tests on nodes. If Checks is nil, a rebuild ends with a validation only if [WithValidation] is given, and
 	// [Validate] runs only suites over SSH.
 	Checks Checks
 
@@ -89,7 +89,7 @@ type Site struct {
 	LocalNode string
 
 	// Settle is the time that a machine needs to change its state. A node stays off for this time, and counts as back only after it has stayed up for 6 times as long. Default: 5 s. Poll is the polling interval of waits for a node. Default: 5 s for most waits.
-	Settle, Poll time.Duration
+	Settle, PollInterval time.Duration
 
 	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock. Default: time.Now.
 	NewID func() string
@@ -133,7 +133,7 @@ func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	const op = "ncn.Exec"
 	node, err := h.resolveNode(ctx)
-	if err == nil && !cmd.Reads {
+	if err == nil && !cmd.ReadOnly {
 		err = lifecycle.CheckLease(ctx)
 	}
 	if err != nil {
@@ -240,8 +240,8 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 	return node, lifecycle.Wrap(err, "lifecycle.Inventory", name)
 }
 
-// Out returns the masters and workers that are cordoned, not ready or not in Kubernetes, for the Out of a [rollout.Rollout].
-func (s *Site) Out(ctx context.Context) ([]lifecycle.Outage, error) {
+// UnavailableNodes returns the masters and workers that are cordoned, not ready or not in Kubernetes, for the Out of a [rollout.Rollout].
+func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	const op = "ncn.Out"
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
 		return nil, lifecycle.Wrap(err, op, "")
@@ -267,23 +267,23 @@ func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	}
 	for _, n := range all {
 		if n.Role != lifecycle.Storage && !inKube[n.Name] {
-			out = append(out, lifecycle.Outage{Host: n.Name, Why: notInKubernetes})
+			out = append(out, lifecycle.Outage{Host: n.Name, Reason: notInKubernetes})
 		}
 	}
 	return out, nil
 }
 
-// OutFor is [Site.Out] for a rollout of an operation. A run that fails may leave its node cordoned. If
+// UnavailableNodesFor is [Site.UnavailableNodes] for a rollout of an operation. A run that fails may leave its node cordoned. If
 // the operation repairs such a node, its outage has no owner, so that the rollout may start the node.
-func (s *Site) OutFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
-	out, err := s.Out(ctx)
+func (s *Site) UnavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
+	out, err := s.UnavailableNodes(ctx)
 	for i, o := range out {
 		ended := opOfKind(s.kindOfEndedRun(ctx, o.By))
 		if ended != "" && s.hasUnknownOutcome(ctx, o.By) { // its action may still be running
 			continue
 		}
 		if ended.restartsInPlace() && op.returnsNodeToService() || ended == OpRebuild && op.Rebuilds() {
-			out[i].By, out[i].Why = "", fmt.Sprintf("%s by run %s, which has ended", o.Why, o.By)
+			out[i].By, out[i].Reason = "", fmt.Sprintf("%s by run %s, which has ended", o.Reason, o.By)
 		}
 	}
 	return out, err
@@ -291,7 +291,7 @@ func (s *Site) OutFor(ctx context.Context, op Op) ([]lifecycle.Outage, error) {
 
 func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.Settle, 0), 5*time.Second) }
 
-func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.Poll, 0), step.DefaultPoll) }
+func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.PollInterval, 0), step.DefaultPoll) }
 
 func (s *Site) currentTime() time.Time {
 	if s.Now != nil {
@@ -330,7 +330,7 @@ func wrapTransport[T any](transport T, wrapper func(T) T) (wrapped T) {
 }
 
 func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
-	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.Poll, 0), Timeouts: s.Timeouts.stepTimeouts()}
+	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts()}
 }
 
 func (s *Site) newCephClient() ceph.Client {

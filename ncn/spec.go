@@ -159,7 +159,7 @@ func (s Spec) checkImages() error {
 
 func (s Spec) checkPolicy() error {
 	p := s.Policy
-	if s.Op == OpUpgrade && (p.Serial || len(p.After) > 0 || p.PerGroup != 0 || len(p.GroupWidth) > 0) {
+	if s.Op == OpUpgrade && (p.Serial || len(p.After) > 0 || p.MaxPerGroup != 0 || len(p.MaxByGroup) > 0) {
 		return lifecycle.Invalid.Errorf("an upgrade has its own order; leave serial, after, perGroup and groupWidth " +
 			"out of the policy, and set width")
 	}

@@ -87,7 +87,7 @@ func (s storageRunbooks) checkErasable(ctx context.Context) error {
 func (s storageRunbooks) cephReadyStep() lifecycle.Step {
 	ready := s.node.outage.CanSpareStep()
 	ready.ID, ready.Summary = "ceph-ready", "wait until Ceph is healthy, and can do without "+s.node.machine.Node.Name
-	ready.Help, ready.Before = "Run ceph health detail.", s.checkInstallKeepsOSDs
+	ready.Help, ready.Precondition = "Run ceph health detail.", s.checkInstallKeepsOSDs
 	return ready
 }
 
@@ -104,7 +104,7 @@ func (s storageRunbooks) resetOverlaySteps(before ...step.Check) []lifecycle.Ste
 func (s storageRunbooks) wipeStep(before step.Check) lifecycle.Step {
 	if w := s.node.disks; s.node.state.LacksFiles && len(w.Selection.Groups) == 0 && !w.ErasesTables {
 		wipe := noOpStep("wipe", "an earlier wipe has removed the volumes of "+w.Machine.Node.Name)
-		wipe.Before = before
+		wipe.Precondition = before
 		return wipe
 	}
 	return s.node.disks.WipeStep(before)
@@ -123,7 +123,7 @@ func (s storageRunbooks) armStep() lifecycle.Step {
 func (s storageRunbooks) planRebuild() (r runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	osds := s.osdDestroyer()
-	r.checkAtPlanning(n.outage.CouldGoDown, n.returnGate.CanReinstall)
+	r.checkAtPlanning(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Prepare, and take the node out of Ceph.
 	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
@@ -174,7 +174,7 @@ func (s storageRunbooks) planRebuild() (r runbook) {
 func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	mayErase := step.All(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, step.EndDryRun, n.files.CheckSaved)
-	r.checkAtPlanning(n.outage.CouldGoDown, n.returnGate.CanReinstall)
+	r.checkAtPlanning(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Take the node out of Ceph.
 	r.addSteps(n.identifyByBMCStep())
@@ -189,7 +189,7 @@ func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 	}
 	r.addSteps(s.ceph.NoOutStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.outage.Recheck))
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.outage.Recheck))
 
 	// Install the new system.
 	r.addSteps(n.params.SetStep())
@@ -229,7 +229,7 @@ func (s storageRunbooks) addCephReturnSteps(r *runbook) {
 	}
 	r.addSteps(n.files.RestoreSteps()...)
 	if destroysOSDs {
-		r.addSteps(s.osdDestroyer().ForgetStep())
+		r.addSteps(s.osdDestroyer().RemoveOSDFilesStep())
 	}
 	r.addSteps(s.ceph.ReturnSteps()...)
 	r.addSteps(s.ceph.ServiceSteps()...)
@@ -245,18 +245,18 @@ func (s storageRunbooks) addCleanupSteps(r *runbook) {
 		r.addFinally(n.params.DisarmStep("final-disarm"))
 	}
 	r.addFinally(n.params.KeepOverlayStep("final-overlay-keep"))
-	r.addFinally(n.restart.HostKeyAtEndSteps()...)
+	r.addFinally(n.restart.FinalHostKeySteps()...)
 	if destroysOSDs {
-		r.addFinally(s.osdDestroyer().AtEndStep())
+		r.addFinally(s.osdDestroyer().CleanupStep())
 	}
-	r.addFinally(s.ceph.AtEndStep())
-	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(s.ceph.CleanupStep())
+	r.addFinally(n.bmc.CleanupStep())
 	r.addFinally(n.outage.UnlockStep())
 }
 
 func (s storageRunbooks) planWipe() (r runbook) {
 	n := s.node
-	r.checkAtPlanning(n.outage.CouldGoDown, n.returnGate.CanReinstall)
+	r.checkAtPlanning(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
 	r.addSteps(s.cephReadyStep())
@@ -267,8 +267,8 @@ func (s storageRunbooks) planWipe() (r runbook) {
 	r.addSteps(s.wipeStep(step.All(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkErasable)))
 	r.addSteps(s.resetOverlaySteps()...)
 
-	r.addFinally(s.ceph.AfterWipeStep())
-	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(s.ceph.WipeCleanupStep())
+	r.addFinally(n.bmc.CleanupStep())
 	r.addFinally(n.outage.UnlockStep())
 	return r
 }

@@ -19,13 +19,13 @@ func newThreeStorageCluster(t *testing.T) *fakes.Cluster {
 }
 
 func cephHealth(w *fakes.Cluster) string {
-	out, _, _ := w.Ceph("health")
+	out, _, _ := w.RunCeph("health")
 	return out
 }
 
 func listOSDs(w *fakes.Cluster) []string {
 	m := w.Machine("ncn-s001")
-	return []string{m.Probe("/dev/sdg"), m.Probe("/dev/sdh")}
+	return []string{m.ProbeSignature("/dev/sdg"), m.ProbeSignature("/dev/sdh")}
 }
 
 // A storage node gets a new system of either generation of images, and keeps its OSDs; it is never armed.
@@ -88,7 +88,7 @@ func TestRestoreIsRefusedWhileCephRuns(t *testing.T) {
 		require.NoError(t, ncn.Backup(t.Context(), h))
 		require.NoError(t, m.WriteFile(keyring, fakes.File{Data: []byte("newer"), Mode: 0o600}))
 		err := ncn.Restore(t.Context(), h)
-		require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err), "%v", err)
+		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err), "%v", err)
 		require.ErrorContains(t, err, "systemctl stop ceph.target")
 		requireNoCall(t, w, "ncn.restore")
 
@@ -132,7 +132,7 @@ func TestStorageRefusals(t *testing.T) {
 			})(t, w)
 		}, `the generation of the image "other-images/ceph/1" is unknown`},
 		"an OSD disk as small as the system's": {func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").Disks(func(disks []*fakes.Device) []*fakes.Device { disks[2].Size = disks[0].Size; return disks })
+			w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { disks[2].Size = disks[0].Size; return disks })
 		}, "not larger"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -142,7 +142,7 @@ func TestStorageRefusals(t *testing.T) {
 				before := len(w.Calls())
 				err := ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), ncn.Storage)
 				require.ErrorIs(t, err, lifecycle.Precondition)
-				require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 				require.ErrorContains(t, err, c.says)
 				require.Len(t, w.Calls(), before)
 			})
@@ -279,7 +279,7 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 				w := newThreeStorageCluster(t)
 				var size int64
 				resize := func(to int64) {
-					w.Machine("ncn-s001").Disks(func(disks []*fakes.Device) []*fakes.Device { size, disks[2].Size = disks[2].Size, to; return disks })
+					w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { size, disks[2].Size = disks[2].Size, to; return disks })
 				}
 				w.OnCall(func(c fakes.Call) error {
 					if c.Name == "ncn.ceph-service" && size == 0 {
@@ -323,7 +323,7 @@ func TestStorageNodeFailsBeforeResume(t *testing.T) {
 func newStorageQuorumCheck(t *testing.T, w *fakes.Cluster) func(fakes.Call) error {
 	lost := false
 	return func(c fakes.Call) error {
-		if _, storage := w.Tolerance(); storage < 0 && !lost {
+		if _, storage := w.FailureTolerance(); storage < 0 && !lost {
 			lost = true
 			t.Errorf("Ceph has lost its quorum after %s %s on %s", c.Op, c.Name, c.Host)
 		}
@@ -341,7 +341,7 @@ func stopStorageRebuildAfter(t *testing.T, w *fakes.Cluster, step string, opts .
 	})))
 	var open *lifecycle.StateError
 	require.ErrorAs(t, ncn.Rebuild(t.Context(), w.Site().Host("ncn-s001"), opts...), &open)
-	require.Equal(t, lifecycle.Open, open.State)
+	require.Equal(t, lifecycle.StateOpen, open.State)
 	return open.Run
 }
 
@@ -356,7 +356,7 @@ func TestRebuildStorageWithoutOSDs(t *testing.T) {
 					require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(host), opts...))
 					require.Equal(t, 2, w.Machine(host).Generation())
 					require.Equal(t, "HEALTH_OK\n", cephHealth(w))
-					_, tolerance := w.Tolerance()
+					_, tolerance := w.FailureTolerance()
 					require.Equal(t, 1, tolerance)
 				})
 			})
@@ -366,16 +366,16 @@ func TestRebuildStorageWithoutOSDs(t *testing.T) {
 
 // removeOSDs removes the OSDs of a node, and empties their disks.
 func removeOSDs(t *testing.T, w *fakes.Cluster, host string) {
-	list, _, _ := w.Ceph("osd", "ls-tree", host)
+	list, _, _ := w.RunCeph("osd", "ls-tree", host)
 	osds := strings.Fields(list)
-	w.Ceph(append([]string{"osd", "out"}, osds...)...)
+	w.RunCeph(append([]string{"osd", "out"}, osds...)...)
 	time.Sleep(time.Hour)
 	turnOff(t, w, host)
 	for _, osd := range osds {
-		_, errs, status := w.Ceph("osd", "purge", osd, "--yes-i-really-mean-it")
+		_, errs, status := w.RunCeph("osd", "purge", osd, "--yes-i-really-mean-it")
 		require.Zero(t, status, errs)
 	}
-	w.Machine(host).Disks(func(disks []*fakes.Device) []*fakes.Device {
+	w.Machine(host).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 		for _, d := range disks[2:] {
 			if d.Size > 1e12 {
 				d.Children, d.Signature, d.Owner = nil, "", ""

@@ -19,7 +19,7 @@ func TestStorageNodeGetsItsServicesBack(t *testing.T) {
 		require.Equal(t, m.Name() != "ncn-s004", err == nil)
 	}
 	withAllRoles(t, "nodes boot after all are rebuilt", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		w.Secret("kubernetes-admin")
+		w.RegisterSecret("kubernetes-admin")
 		for _, node := range []string{"ncn-s001", "ncn-s002", "ncn-s003", "ncn-s004"} {
 			require.NoError(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Storage, ncn.Image("boot-images", unnamedImage)))
 			requireServices(t, w.Machine(node))

@@ -54,7 +54,7 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 		return wrapRefusal(lifecycle.Invalid.Errorf("an upgrade uses Site.Journal; set that instead of WithJournal"), "ncn.Upgrade", "")
 	}
 	jobs := job.New(site.Journal, newKind(site, options{hooks: o.hooks}))
-	jobs.Poll = site.Poll
+	jobs.PollInterval = site.PollInterval
 	return lifecycle.Wrap(jobs.With(append(site.runOptions(), o.run...)...).Run(ctx, o.spec), "ncn.Upgrade", "")
 }
 
@@ -67,7 +67,7 @@ const (
 
 // upgradePolicy adds the order of an upgrade to the caller's policy. The caller's concurrency limit applies to the workers.
 func upgradePolicy(p rollout.Policy) rollout.Policy {
-	p.Serial, p.PerGroup, p.GroupWidth = true, 1, map[string]int{workerGroup: max(1, p.Width)}
+	p.Serial, p.MaxPerGroup, p.MaxByGroup = true, 1, map[string]int{workerGroup: max(1, p.MaxConcurrent)}
 	p.After = map[string][]string{PostStorage: {storageGroup}, PostKubernetes: {masterGroup, workerGroup, m001}}
 	return p
 }

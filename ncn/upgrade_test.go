@@ -58,7 +58,7 @@ func requireUpgraded(t *testing.T, w *fakes.Cluster) {
 		require.False(t, isArmed(t, w, host), host)
 	}
 	requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
-	out, _, _ := w.Ceph("health")
+	out, _, _ := w.RunCeph("health")
 	require.Equal(t, "HEALTH_OK\n", out)
 	require.Equal(t, []string{"node-exporter", "alertmanager"}, w.CephServices())
 	require.Len(t, w.Machine("ncn-m001").Files("/var/log/csm"), 4)
@@ -71,7 +71,7 @@ func TestUpgradeWithANodeSetAside(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 			jobs, spec := newJobService(w.Site()), upgradeSpec(nineNodes...)
-			spec.Policy.Width = 2
+			spec.Policy.MaxConcurrent = 2
 			id, err := jobs.Submit(t.Context(), spec)
 			require.NoError(t, err)
 			switch c.how {
@@ -79,16 +79,16 @@ func TestUpgradeWithANodeSetAside(t *testing.T) {
 				require.NoError(t, jobs.Hold(t.Context(), id, c.host, "in use"))
 				time.AfterFunc(10*time.Hour, func() { _ = jobs.Unhold(t.Context(), id, c.host) })
 			case "cordon":
-				w.TakeOut("admin", "in use", c.host)
-				time.AfterFunc(10*time.Hour, func() { w.Return(c.host) })
+				w.TakeOutOfService("admin", "in use", c.host)
+				time.AfterFunc(10*time.Hour, func() { w.ReturnToService(c.host) })
 			case "skip":
 				require.NoError(t, jobs.Skip(t.Context(), id, c.host, "broken"))
 			}
 			if c.how == "skip" {
-				require.Equal(t, lifecycle.Failed, lifecycle.StateOf(jobs.Drive(t.Context(), id)))
+				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(jobs.Drive(t.Context(), id)))
 				states := hostStates(t, jobs, id)
-				require.Equal(t, job.Done, states["ncn-m001"])
-				require.Equal(t, job.Skipped, states[ncn.PostKubernetes])
+				require.Equal(t, job.HostDone, states["ncn-m001"])
+				require.Equal(t, job.HostSkipped, states[ncn.PostKubernetes])
 				require.Empty(t, w.Machine("ncn-m001").Files("/var/log/csm"))
 				require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(c.host), ncn.Worker, newImages[0]))
 				require.NoError(t, jobs.Continue(t.Context(), id))
@@ -109,7 +109,7 @@ func TestUpgrade(t *testing.T) {
 			return bss.SetUser(e, "runcmd", []any{"true", "/srv/cray/scripts/common/storage-ceph-cloudinit.sh"})
 		}))
 		jobs, spec := newJobService(w.Site()), upgradeSpec(nineNodes...)
-		spec.Policy.Width = 2
+		spec.Policy.MaxConcurrent = 2
 		r, err := jobs.Preview(t.Context(), spec)
 		require.NoError(t, err)
 		require.Equal(t, []string{"ncn-s001", "ncn-s002", "ncn-s003", "post-storage", "ncn-m002", "ncn-m003",
@@ -196,14 +196,14 @@ func TestUpgradeRefused(t *testing.T) {
 			err := ncn.Upgrade(context.Background(), w.Site(), c.hosts, c.opts...)
 			require.ErrorIs(t, err, c.kind)
 			require.ErrorContains(t, err, c.want)
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 		})
 	}
 	site := w.Site()
 	site.Etcd = nil
 	require.ErrorContains(t, ncn.Upgrade(t.Context(), site, []string{"ncn-m002"}), "Site.Etcd is nil")
 	spec := upgradeSpec("ncn-m002")
-	spec.Policy.PerGroup = 3
+	spec.Policy.MaxPerGroup = 3
 	require.ErrorIs(t, spec.Check(), lifecycle.Invalid, "an upgrade has its own groups")
 }
 

@@ -30,7 +30,7 @@ func TestValidate(t *testing.T) {
 		t.Run(node, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
-				w.Confine()
+				w.RestrictWritesTo()
 				report, err := validateWithReport(t.Context(), w.Site().Host(node))
 				require.NoError(t, err)
 				require.True(t, report.Passed())
@@ -97,8 +97,8 @@ func TestValidateGivesUp(t *testing.T) {
 		took time.Duration
 	}{
 		"after an hour":     {nil, time.Hour},
-		"after two minutes": {[]ncn.Option{ncn.Validating(ncn.ValidateArgs{Seconds: 120})}, 2 * time.Minute},
-		"at once":           {[]ncn.Option{ncn.Validating(ncn.ValidateArgs{Once: true})}, 0},
+		"after two minutes": {[]ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: 120})}, 2 * time.Minute},
+		"at once":           {[]ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Once: true})}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -107,7 +107,7 @@ func TestValidateGivesUp(t *testing.T) {
 				w.FailTest("ncn-w001", "clock-skew") // one of both suites
 				start := time.Now()
 				var told *ncn.Report
-				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), append(c.opts, ncn.Reporting(func(r *ncn.Report) { told = r }))...)
+				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), append(c.opts, ncn.WithReport(func(r *ncn.Report) { told = r }))...)
 				require.Equal(t, c.took, time.Since(start))
 				require.ErrorIs(t, err, lifecycle.Timeout)
 				require.Equal(t, lifecycle.Timeout, lifecycle.KindOf(err))
@@ -148,7 +148,7 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.KeepTests("ncn-w001")
+				w.CacheTestResults("ncn-w001")
 				prepare(t, w)
 				var seen []string
 				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), recordWaits(&seen))
@@ -170,7 +170,7 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 			_, err := w.Goss().Check(t.Context(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, suite)
 			require.NoError(t, err)
 			time.Sleep(time.Second)
-			w.Stale(fakes.GossRead.On("ncn-w001"))
+			w.ServeStale(fakes.GossRead.On("ncn-w001"))
 			report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))
 			require.NoError(t, err)
 			require.Equal(t, 2, report.Suites[0].Asked)
@@ -182,9 +182,9 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 			_, err := w.Goss().Check(t.Context(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, suite)
 			require.NoError(t, err)
 			time.Sleep(time.Second)
-			w.Stale(fakes.GossRead.On("ncn-w001"))
+			w.ServeStale(fakes.GossRead.On("ncn-w001"))
 			began := time.Now()
-			_, err = validateWithReport(t.Context(), w.Site().Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Once: true}))
+			_, err = validateWithReport(t.Context(), w.Site().Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Once: true}))
 			require.NoError(t, err, "goss keeps its answers for 5 s")
 			require.LessOrEqual(t, time.Since(began), 6*time.Second)
 		})
@@ -272,7 +272,7 @@ func (n lateSuiteRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifec
 // Some errors end a validation at once, others refuse it.
 func TestValidateErrors(t *testing.T) {
 	const node = "ncn-w001"
-	named := func(suites ...string) ncn.Option { return ncn.Validating(ncn.ValidateArgs{Suites: suites}) }
+	named := func(suites ...string) ncn.Option { return ncn.WithValidation(ncn.ValidateArgs{Suites: suites}) }
 	for name, c := range map[string]struct {
 		site func(*fakes.Cluster, *ncn.Site)
 		opts []ncn.Option
@@ -284,8 +284,8 @@ func TestValidateErrors(t *testing.T) {
 		"an option for a name":       {nil, []ncn.Option{named("-g")}, lifecycle.Invalid, "is not the name of a suite"},
 		"an empty name":              {nil, []ncn.Option{named("")}, lifecycle.Invalid, "is not the name of a suite"},
 		"a name twice":               {nil, []ncn.Option{named("ncn-smoke-tests", "ncn-smoke-tests")}, lifecycle.Invalid, "named twice"},
-		"a time before now":          {nil, []ncn.Option{ncn.Validating(ncn.ValidateArgs{Seconds: -1})}, lifecycle.Invalid, "positive"},
-		"once, for a minute":         {nil, []ncn.Option{ncn.Validating(ncn.ValidateArgs{Seconds: 60, Once: true})}, lifecycle.Invalid, "or once"},
+		"a time before now":          {nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: -1})}, lifecycle.Invalid, "positive"},
+		"once, for a minute":         {nil, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{Seconds: 60, Once: true})}, lifecycle.Invalid, "or once"},
 		"no transport":               {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks, s.Exec = nil, nil }, nil, lifecycle.Invalid, "Site.Checks and Site.Exec are nil"},
 		"no transport to a suite":    {func(_ *fakes.Cluster, s *ncn.Site) { s.Checks = nil }, []ncn.Option{named("ncn-smoke-tests")}, lifecycle.Invalid, "Site.Checks is nil"},
 		"no way to an upgrade suite": {func(_ *fakes.Cluster, s *ncn.Site) { s.Exec = nil }, []ncn.Option{named("ncn-upgrade-tests-worker")}, lifecycle.Invalid, "Site.Exec is nil"},
@@ -321,7 +321,7 @@ func TestValidateErrors(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		report, err := validateWithReport(ctx, w.Site().Host(node))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "the caller's end is not the node's fault: %v", err)
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "the caller's end is not the node's fault: %v", err)
 		require.NotErrorAs(t, err, new(*ncn.ValidationError))
 		require.Len(t, report.Failed(), 1)
 	})
@@ -348,7 +348,7 @@ func (c fixedResultChecks) Check(context.Context, lifecycle.Node, string) (ncn.A
 func TestReportAsJSON(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		once := ncn.Validating(ncn.ValidateArgs{Once: true})
+		once := ncn.WithValidation(ncn.ValidateArgs{Once: true})
 		for _, passes := range []bool{true, false} {
 			if !passes {
 				w.Fail(fakes.GossRead.On("ncn-w001"), lifecycle.Unavailable)
@@ -408,12 +408,12 @@ func TestValidateKeepsTheSwitchPasswordSecret(t *testing.T) {
 	const password = `can"ary pass`
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.Secret(password)
-		w.WantSwitchPassword(lifecycle.NewSecret(password))
+		w.RegisterSecret(password)
+		w.RequireSwitchPassword(lifecycle.NewSecret(password))
 		site := w.Site()
 		var heard strings.Builder
 		site.Exec = recordingRunner{Runner: site.Exec, heard: &heard}
-		once := ncn.Validating(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true})
+		once := ncn.WithValidation(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true})
 		report, err := validateWithReport(t.Context(), site.Host("ncn-w001"), once)
 		require.ErrorIs(t, err, lifecycle.Timeout, "without it that test fails")
 		require.Len(t, report.Failed(), 1)
@@ -446,13 +446,13 @@ func TestPasswordQuotedByGoss(t *testing.T) {
 	for _, password := range []string{`can"ary`, `can\ary`, `can'ary`, `can<ary`} {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			w.Secret(password)
+			w.RegisterSecret(password)
 			site := w.Site()
 			site.Credentials = fakeCredentials{password: password}
 			line, _ := json.Marshal(fmt.Sprintf("Command: bgp: stdout: patterns not found: [%q]", "login with "+password+" failed"))
 			site.Exec = recordingRunner{Runner: w.Exec(), heard: &strings.Builder{}, says: fmt.Sprintf(
 				`{"results":[{"successful":false,"result":1,"title":"t","resource-id":"r","summary-line":%s}],"summary":{"test-count":1,"failed-count":1}}`, line)}
-			_, err := validateWithReport(t.Context(), site.Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}))
+			_, err := validateWithReport(t.Context(), site.Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Suites: []string{"ncn-upgrade-tests-worker"}, Once: true}))
 			require.ErrorContains(t, err, "login with [redacted] failed")
 		})
 	}
@@ -467,7 +467,7 @@ func TestRebuildValidates(t *testing.T) {
 	}{
 		"with checks":            {true, nil, "run the tests of ncn-w001 until they pass: ncn-healthcheck-worker, ncn-upgrade-tests-worker"},
 		"without":                {false, nil, "wait until the key pods of ncn-w001 have started"},
-		"without, but asked for": {false, []ncn.Option{ncn.Validating(ncn.ValidateArgs{})}, "run the tests of ncn-w001 until they pass: ncn-upgrade-tests-worker"},
+		"without, but asked for": {false, []ncn.Option{ncn.WithValidation(ncn.ValidateArgs{})}, "run the tests of ncn-w001 until they pass: ncn-upgrade-tests-worker"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -477,7 +477,7 @@ func TestRebuildValidates(t *testing.T) {
 					site.Checks = nil
 				}
 				var reports int
-				opts := append(c.opts, ncn.Reporting(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) }))
+				opts := append(c.opts, ncn.WithReport(func(r *ncn.Report) { reports++; require.True(t, r.Passed()) }))
 				p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, append(opts, ncn.Worker)...)
 				require.NoError(t, err)
 				last := p.Steps[slices.Index(planStepIDs(p), "wait-healthy")-1]
@@ -485,7 +485,7 @@ func TestRebuildValidates(t *testing.T) {
 				forecast, err := lifecycle.DryRun(t.Context(), p)
 				require.NoError(t, err)
 				for _, f := range forecast {
-					require.NotEqual(t, lifecycle.WouldFail, f.Verdict, "%s: %s", f.Step, f.Detail)
+					require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
 				}
 				require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
 				require.Equal(t, last.ID == "validate", reports == 1)
@@ -500,7 +500,7 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.FailTest("ncn-w001", "static-routes")
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		var v *ncn.ValidationError
 		require.ErrorAs(t, err, &v)
 		require.Len(t, v.Report.Failed(), 1)
@@ -523,14 +523,14 @@ func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 			return nil
 		}, nil)
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
-		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err), "%v", err)
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err), "%v", err)
 		require.Less(t, time.Since(asked), 5*time.Minute)
 	})
 }
 
 // validateWithReport validates a node, and returns the report even after an error.
 func validateWithReport(ctx context.Context, h ncn.Host, opts ...ncn.Option) (report *ncn.Report, err error) {
-	err = ncn.Validate(ctx, h, append(opts[:len(opts):len(opts)], ncn.Reporting(func(r *ncn.Report) { report = r }))...)
+	err = ncn.Validate(ctx, h, append(opts[:len(opts):len(opts)], ncn.WithReport(func(r *ncn.Report) { report = r }))...)
 	return report, err
 }
 

@@ -84,7 +84,7 @@ func Reboot(ctx context.Context, h Host, opts ...Option) error {
 // Maintain waits until the cluster can spare the node, moves Postgres leaders away, and drains the
 // node. Afterwards it waits for [IsBack] with new evidence, and undoes its cordon. A node that is not
 // back stays cordoned. The node that this program runs on is refused.
-// Options: [Draining], [WithBootTimeout].
+// Options: [WithDrain], [WithBootTimeout].
 //
 // Errors: Precondition (see [MayGoDown]; a restart would erase the node), Timeout (names the
 // condition), Invalid, NotFound, Unavailable.
@@ -251,8 +251,8 @@ func PostRebuildKube(ctx context.Context, h Host, opts ...Option) error {
 	return h.runOp(ctx, "ncn.PostRebuildKube", OpPostRebuildKube, opts)
 }
 
-// Validate runs the test suites for a node's role, and changes nothing. Suites that fail are retried every Site.Poll, or every 30
-// s, for up to an hour, or the time of [Validating]. [Reporting] receives the result of each test.
+// Validate runs the test suites for a node's role, and changes nothing. Suites that fail are retried every Site.PollInterval, or every 30
+// s, for up to an hour, or the time of [WithValidation]. [WithReport] receives the result of each test.
 //
 // Validate does not lock the node: it neither blocks nor waits for a run that changes the node.
 //

@@ -46,8 +46,8 @@ func TestVerbs(t *testing.T) {
 		require.Len(t, list, 1)
 
 		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, host), ncn.Worker))
-		require.Empty(t, m.Probe("/dev/sdc"))
-		require.Equal(t, "gpt", m.Probe("/dev/sda"), "the disks of the running system are left to the armed boot")
+		require.Empty(t, m.ProbeSignature("/dev/sdc"))
+		require.Equal(t, "gpt", m.ProbeSignature("/dev/sda"), "the disks of the running system are left to the armed boot")
 		require.True(t, isArmed(t, w, "ncn-w001"))
 		require.Empty(t, w.Check(), "a wipe by itself answers for the node's being armed")
 
@@ -71,7 +71,7 @@ func TestVerbs(t *testing.T) {
 		require.NoError(t, err)
 		var kinds []string
 		for _, s := range runs {
-			require.Equal(t, lifecycle.Done, s.State)
+			require.Equal(t, lifecycle.StateDone, s.State)
 			kinds = append(kinds, strings.TrimPrefix(s.Kind, "ncn."))
 		}
 		require.ElementsMatch(t, []string{"backup", "wipe", "boot-parameters", "reboot", "disarm", "restore"}, kinds)
@@ -137,7 +137,7 @@ func TestRebootOfAnArmedNode(t *testing.T) {
 					err = ncn.Reboot(t.Context(), site.Host("ncn-w001"))
 					require.ErrorIs(t, err, lifecycle.Precondition)
 					require.ErrorContains(t, err, "disarm it")
-					require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+					require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 					require.Len(t, w.Calls(), before)
 					require.NoError(t, ncn.Disarm(t.Context(), site.Host("ncn-w001")))
 					require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001")))
@@ -276,7 +276,7 @@ func TestGlobalData(t *testing.T) {
 func TestDryRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.Confine()
+		w.RestrictWritesTo()
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Image("ncn-images/k8s", "0.1.110"))
 		require.NoError(t, err)
 		forecast, err := lifecycle.DryRun(t.Context(), p)
@@ -284,13 +284,13 @@ func TestDryRun(t *testing.T) {
 		got := map[string]lifecycle.Verdict{}
 		for _, f := range forecast {
 			got[f.Step] = f.Verdict
-			require.NotEqual(t, lifecycle.WouldFail, f.Verdict, "%s: %s", f.Step, f.Detail)
+			require.NotEqual(t, lifecycle.VerdictRefused, f.Verdict, "%s: %s", f.Step, f.Detail)
 		}
-		require.Equal(t, lifecycle.WouldDo, got["backup"])
-		require.Equal(t, lifecycle.AtItsTurn, got["wipe"], "its backup is not there yet")
-		require.Equal(t, lifecycle.AtItsTurn, got["power-on"], "the node is on, but an earlier step turns it off")
-		require.Equal(t, lifecycle.AtItsTurn, got["restore"])
-		require.Equal(t, lifecycle.WouldDo, got["disarm"], "the node is armed before")
+		require.Equal(t, lifecycle.VerdictWouldRun, got["backup"])
+		require.Equal(t, lifecycle.VerdictDeferred, got["wipe"], "its backup is not there yet")
+		require.Equal(t, lifecycle.VerdictDeferred, got["power-on"], "the node is on, but an earlier step turns it off")
+		require.Equal(t, lifecycle.VerdictDeferred, got["restore"])
+		require.Equal(t, lifecycle.VerdictWouldRun, got["disarm"], "the node is armed before")
 		require.Empty(t, w.Calls())
 		runs, err := w.Journal().Find(t.Context(), lifecycle.Query{})
 		require.NoError(t, err)
@@ -319,7 +319,7 @@ func TestWithOwnStep(t *testing.T) {
 				close(stop)
 			}
 		}))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 
 		err = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal()))
 		require.ErrorIs(t, err, lifecycle.Conflict)
@@ -336,7 +336,7 @@ func TestOwnStepThatLooksFirst(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1}) // fails the test when I14 is broken
 		w.HandleCommand("firmware", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil })
 		host := w.Site().Host("ncn-w001")
-		look := lifecycle.Command{Name: "firmware", Script: "nic-firmware --show", Reads: true}
+		look := lifecycle.Command{Name: "firmware", Script: "nic-firmware --show", ReadOnly: true}
 		flash := ncn.After("restore", func(string) []lifecycle.Step {
 			return []lifecycle.Step{{
 				ID: "flash", Summary: "flash the NIC", Effect: lifecycle.OneShot,
@@ -352,7 +352,7 @@ func TestOwnStepThatLooksFirst(t *testing.T) {
 func TestNoSecretInTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.Secret("private key of ncn-w001")
+		w.RegisterSecret("private key of ncn-w001")
 		require.NoError(t, planAndRunRebuild(t.Context(), w, w.Site(), nil))
 	})
 }

@@ -31,7 +31,7 @@ func addTwoDisks(w *fakes.Cluster) {
 // signaturesOf returns the signature that a probe finds on each device.
 func signaturesOf(w *fakes.Cluster) map[string]string {
 	all := map[string]string{}
-	for _, d := range w.Machine("ncn-w001").List("") {
+	for _, d := range w.Machine("ncn-w001").ListDevices("") {
 		all[d.Name] = d.Signature
 	}
 	return all
@@ -56,7 +56,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 				err := ncn.Wipe(t.Context(), drainByHand(t, w, w.Site().Host("ncn-w001")), ncn.Worker)
 				require.ErrorContains(t, err, said+" is in use")
 				require.ErrorContains(t, err, "no disk was erased")
-				require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 				after := signaturesOf(w)
 				for _, name := range []string{"/dev/sdc", "/dev/sdd", "/dev/sde", "/dev/sde1"} {
 					require.NotEmpty(t, after[name], name)
@@ -91,7 +91,7 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 		})
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.ErrorContains(t, err, "/dev/sde2 is not erased")
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		left := signaturesOf(w)
 		require.NotEmpty(t, left["/dev/sde"])
 		require.Empty(t, left["/dev/sdd"])
@@ -152,7 +152,7 @@ func TestWipeRefusesTheLastNode(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1})
 			err := ncn.Wipe(t.Context(), w.Site().Host(c.node), c.opts...)
-			require.Equal(t, lifecycle.Refused, lifecycle.StateOf(err))
+			require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(err))
 			require.ErrorContains(t, err, c.says)
 			require.Empty(t, w.Calls())
 		})
@@ -192,12 +192,12 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 				n, err := w.Node(t.Context(), "ncn-w001")
 				require.NoError(t, err)
 				require.NoError(t, w.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(t.Context(), n, keys))
-				w.Route("ncn-w001", "ncn-w002")
+				w.Misroute("ncn-w001", "ncn-w002")
 			},
 			"another machine answers as ncn-w001: it is ",
 		},
 		"another has its address": {
-			func(_ *testing.T, w *fakes.Cluster) { w.Route("ncn-w001", "ncn-w002") },
+			func(_ *testing.T, w *fakes.Cluster) { w.Misroute("ncn-w001", "ncn-w002") },
 			"host key",
 		},
 	} {
@@ -219,7 +219,7 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 				err := ncn.Wipe(t.Context(), drainByHand(t, w, site.Host("ncn-w001")), ncn.Worker)
 				require.ErrorContains(t, err, c.says)
 				require.ErrorContains(t, err, "its result is unknown")
-				require.Equal(t, lifecycle.Undecided, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateUnknown, lifecycle.StateOf(err))
 				require.Less(t, time.Since(began), time.Minute)
 				require.Equal(t, 1, countCalls(w, fakes.Exec, "ncn.wipe-start"))
 				require.False(t, isArmed(t, w, "ncn-w001"))
@@ -277,8 +277,8 @@ func TestAnotherHostKeyForAMoment(t *testing.T) {
 		w.OnCall(nil, func(call fakes.Call) error {
 			if call.Name == "ncn.wipe-start" && !began {
 				began = true
-				time.AfterFunc(10*time.Second, func() { w.Route("ncn-w001", "ncn-w002") })
-				time.AfterFunc(12*time.Second, func() { w.Route("ncn-w001", "ncn-w001") })
+				time.AfterFunc(10*time.Second, func() { w.Misroute("ncn-w001", "ncn-w002") })
+				time.AfterFunc(12*time.Second, func() { w.Misroute("ncn-w001", "ncn-w001") })
 			}
 			return nil
 		})

@@ -58,7 +58,7 @@ func (w workerRunbooks) planRebuild() (r runbook) {
 		step.EndDryRun, n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
 	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, n.disks.CheckNoneAdded,
 		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
-	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returnGate.CanReinstall)
+	r.checkAtPlanning(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Prepare, while the node serves.
 	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
@@ -90,7 +90,7 @@ func (w workerRunbooks) planRebuild() (r runbook) {
 func (w workerRunbooks) planRebuildUnreachable() (r runbook) {
 	n, outage := w.node, w.node.drain.Outage
 	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, n.checkSaved)
-	r.checkAtPlanning(outage.CouldEvict, outage.CouldGoDown, n.returnGate.CanReinstall)
+	r.checkAtPlanning(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Take the node out.
 	r.addSteps(n.identifyByBMCStep())
@@ -98,7 +98,7 @@ func (w workerRunbooks) planRebuildUnreachable() (r runbook) {
 	r.addSteps(n.drain.Step(n.returnGate.CanReinstall))
 	r.addSteps(outage.MayGoDownStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckSilent, n.drain.CheckCordoned, outage.Recheck))
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned, outage.Recheck))
 	r.addSteps(n.kube.RemoveStep())
 
 	// Install the new system.
@@ -117,7 +117,7 @@ func (w workerRunbooks) planRebuildUnreachable() (r runbook) {
 func (w workerRunbooks) planFinishRebuild() (r runbook) {
 	r.addSteps(w.node.machine.IdentifyStep())
 	w.addReturnSteps(&r)
-	r.addSteps(w.node.kube.UncordonLeftStep())
+	r.addSteps(w.node.kube.UncordonLeftoverStep())
 	return r
 }
 
@@ -136,9 +136,9 @@ func (w workerRunbooks) addReturnSteps(r *runbook) {
 func (w workerRunbooks) addCleanupSteps(r *runbook) {
 	n := w.node
 	r.addFinally(n.params.DisarmStep("final-disarm"))
-	r.addFinally(n.restart.HostKeyAtEndSteps()...)
+	r.addFinally(n.restart.FinalHostKeySteps()...)
 	r.addFinally(n.kube.UncordonAfterRebuildStep(n.drain.Outage, n.disks.MayHaveErased))
-	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(n.bmc.CleanupStep())
 }
 
 func (w workerRunbooks) planPreRebuild() (r runbook) {
@@ -155,7 +155,7 @@ func (w workerRunbooks) planWipe() (r runbook) {
 	n := w.node
 	mayErase := step.All(n.returnGate.CanReinstall, n.machine.CheckSameBoot, n.disks.CheckUnchanged, n.outage.Recheck,
 		step.EndDryRun, n.checkSaved)
-	r.checkAtPlanning(n.outage.CouldGoDown, n.returnGate.CanReinstall)
+	r.checkAtPlanning(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
 	r.addSteps(n.outage.MayGoDownStep())
@@ -164,7 +164,7 @@ func (w workerRunbooks) planWipe() (r runbook) {
 	r.addSteps(n.disks.WipeStep(mayErase))
 	r.addSteps(n.params.ArmStep())
 
-	r.addFinally(n.bmc.AtEndStep())
+	r.addFinally(n.bmc.CleanupStep())
 	return r
 }
 
@@ -174,6 +174,6 @@ func (w workerRunbooks) planPostRebuildKube() (r runbook) {
 	r.addSteps(n.services.AfterReturnSteps()...)
 	r.addSteps(n.outage.IsBackStep())
 	r.addSteps(n.files.FinishStep())
-	r.addSteps(n.kube.UncordonLeftStep())
+	r.addSteps(n.kube.UncordonLeftoverStep())
 	return r
 }

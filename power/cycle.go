@@ -17,7 +17,7 @@ import (
 // Errors are those of [TurnOff] and [TurnOn]. A nil error means that the machine was off and is on. To verify that the operating
 // system has restarted, compare its boot ID.
 //
-// With [WithNative], Cycle sends the BMC's own cycle command instead, exactly once, and succeeds when the BMC has reported the
+// With [WithNativeCycle], Cycle sends the BMC's own cycle command instead, exactly once, and succeeds when the BMC has reported the
 // machine off and then on. Canceling ctx then ends Cycle at any time. Some machines are off too briefly to be noticed: then, and
 // when the command was lost on the way, the error is of kind Unknown, and nothing is sent again. When the BMC refuses the
 // command, nothing has happened (Invalid, Precondition, Unavailable). Prefer the default wherever both work.

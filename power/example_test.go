@@ -16,7 +16,7 @@ import (
 func ExampleTurnOn() {
 	var ctl power.Controller = &powertest.Machine{}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
-	err := power.TurnOn(context.Background(), ctl, bmc, power.WithPoll(time.Millisecond, time.Second))
+	err := power.TurnOn(context.Background(), ctl, bmc, power.WithPollInterval(time.Millisecond, time.Second))
 	state, _ := ctl.State(context.Background(), bmc)
 	fmt.Println(err, state)
 	// Output: <nil> on
@@ -38,8 +38,8 @@ func ExampleTurnOff() {
 
 func ExampleCycle() {
 	ctl := &powertest.Machine{Initial: power.On}
-	err := power.Cycle(context.Background(), ctl, power.BMC{Host: "10.1.0.7"}, power.WithPoll(20*time.Millisecond, time.Second),
-		power.WithSettle(10*time.Millisecond), power.WithProgress(func(waitingFor, why string) {
+	err := power.Cycle(context.Background(), ctl, power.BMC{Host: "10.1.0.7"}, power.WithPollInterval(20*time.Millisecond, time.Second),
+		power.WithSettleTime(10*time.Millisecond), power.WithProgress(func(waitingFor, why string) {
 			fmt.Printf("waiting for %s: %s\n", waitingFor, why)
 		}))
 	fmt.Println(err, ctl.Actions())
@@ -77,10 +77,10 @@ func ExampleGuard() {
 
 	allowed := power.Guard(ctl, locks, power.AllowLocked("this site keeps its management nodes locked"),
 		power.OnOverride(func(_ context.Context, o power.Override) error {
-			_, err := fmt.Printf("%s: %s is sent although it is %s: %s\n", o.BMC, o.Write, o.Against, o.Because)
+			_, err := fmt.Printf("%s: %s is sent although it is %s: %s\n", o.BMC, o.Write, o.Objection, o.Reason)
 			return err
 		}))
-	err = power.TurnOff(context.Background(), allowed, bmc, power.WithSettle(time.Millisecond))
+	err = power.TurnOff(context.Background(), allowed, bmc, power.WithSettleTime(time.Millisecond))
 	fmt.Println(err, ctl.Actions())
 	// Output:
 	// true []

@@ -68,10 +68,10 @@ type Locks interface {
 
 // Override describes a write that a [Guard] permits only because of an option, although the BMC is locked or its lock is unknown.
 type Override struct {
-	BMC     BMC
-	Write   string // "off", "boot from pxe, UEFI, next boot only"
-	Against string // why the write would be refused, such as "locked"
-	Because string // the reason that the option gave
+	BMC       BMC
+	Write     string // "off", "boot from pxe, UEFI, next boot only"
+	Objection string // why the write would be refused, such as "locked"
+	Reason    string // the reason that the option gave
 }
 
 // GuardOption permits writes that a [Guard] refuses by default.
@@ -227,7 +227,7 @@ func (g *guard) authorizeWrite(ctx context.Context, bmc BMC, write string) error
 	if err != nil || against == "" || g.record == nil {
 		return err
 	}
-	if err := g.record(ctx, Override{BMC: bmc, Write: write, Against: against, Because: because}); err != nil {
+	if err := g.record(ctx, Override{BMC: bmc, Write: write, Objection: against, Reason: because}); err != nil {
 		return lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(), "%q was not sent, because the override (%s) could not be recorded: %w",
 			write, against, err)
 	}

@@ -119,8 +119,8 @@ func TestGuard(t *testing.T) {
 				return
 			}
 			require.Empty(t, cmp.Diff([]power.Override{
-				{BMC: node, Write: "off", Against: tt.against, Because: tt.because},
-				{BMC: node, Write: "boot from pxe, UEFI, next boot only", Against: tt.against, Because: tt.because},
+				{BMC: node, Write: "off", Objection: tt.against, Reason: tt.because},
+				{BMC: node, Write: "boot from pxe, UEFI, next boot only", Objection: tt.against, Reason: tt.because},
 			}, seen, cmp.Transformer("sorted", func(all []power.Override) map[string]power.Override {
 				byWrite := map[string]power.Override{}
 				for _, o := range all {
@@ -206,7 +206,7 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		for name, err := range map[string]error{
 			"TurnOff":      power.TurnOff(t.Context(), ctl, node),
 			"Cycle":        power.Cycle(t.Context(), ctl, node),
-			"native Cycle": power.Cycle(t.Context(), ctl, node, power.WithNative()),
+			"native Cycle": power.Cycle(t.Context(), ctl, node, power.WithNativeCycle()),
 			"Reset":        power.Reset(t.Context(), ctl, node),
 			"SetBoot":      power.SetBoot(t.Context(), ctl, node, power.Boot{Device: power.PXE}),
 		} {
@@ -231,7 +231,7 @@ func TestVerbsBehindAGuard(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "commands sent: 0")
 		require.ErrorContains(t, err, "AllowUnasked")
-		err = power.Cycle(t.Context(), power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)), node, power.WithNative())
+		err = power.Cycle(t.Context(), power.Guard(newMachineOn(), failingLocks(lifecycle.Unavailable)), node, power.WithNativeCycle())
 		require.ErrorIs(t, err, lifecycle.Unavailable, "not Unknown: nothing was sent")
 	})
 }

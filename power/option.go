@@ -63,7 +63,7 @@ func (o options) retryIntervalOr(def time.Duration) time.Duration {
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = d } }
 
 // WithPollInterval sets the polling interval, which starts at first after each command and grows to longest. The defaults are 1 and 5 seconds. If first is 0 or less, the option is ignored.
-func WithPoll(first, longest time.Duration) Option {
+func WithPollInterval(first, longest time.Duration) Option {
 	return func(o *options) {
 		if first > 0 {
 			o.initialPoll, o.maxPoll = first, longest
@@ -71,16 +71,16 @@ func WithPoll(first, longest time.Duration) Option {
 	}
 }
 
-// WithQuiet sets how long to wait for the effect of an accepted command before the command is sent again. The default is 20
+// WithRetryInterval sets how long to wait for the effect of an accepted command before the command is sent again. The default is 20
 // seconds, and 5 seconds for the boot override. Only on, off and the boot override are ever repeated.
-func WithQuiet(d time.Duration) Option { return func(o *options) { o.retryInterval = d } }
+func WithRetryInterval(d time.Duration) Option { return func(o *options) { o.retryInterval = d } }
 
-// WithSettle sets how long [Cycle] leaves a machine off. [TurnOff] watches the machine for twice that time. The default is 5
+// WithSettleTime sets how long [Cycle] leaves a machine off. [TurnOff] watches the machine for twice that time. The default is 5
 // seconds.
-func WithSettle(d time.Duration) Option { return func(o *options) { o.settleTime = d } }
+func WithSettleTime(d time.Duration) Option { return func(o *options) { o.settleTime = d } }
 
-// WithNative makes [Cycle] use the BMC's own cycle command, sent exactly once: see [Cycle] for the drawbacks.
-func WithNative() Option { return func(o *options) { o.native = true } }
+// WithNativeCycle makes [Cycle] use the BMC's own cycle command, sent exactly once: see [Cycle] for the drawbacks.
+func WithNativeCycle() Option { return func(o *options) { o.native = true } }
 
 // WithSoftFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and turn the machine off hard when it
 // is still on after grace.

@@ -109,16 +109,16 @@ func TestVerbs(t *testing.T) {
 		{name: "cycle: never off, so never on", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: cycle, kind: lifecycle.Timeout, sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On},
 		{name: "cycle soft", machine: newMachineOn(), do: with(cycle, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On},
 
-		{name: "native cycle, seen", machine: newMachineOn(), offFor: 5 * time.Second, do: with(cycle, power.WithNative()), sent: acts(power.ActionCycle), state: power.On, atMost: 10 * time.Second},
-		{name: "native cycle, the answer is lost, seen", machine: newMachineOn(), offFor: 5 * time.Second, hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: with(cycle, power.WithNative()), sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, the command is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unknown), do: with(cycle, power.WithNative()), kind: lifecycle.Unknown,
+		{name: "native cycle, seen", machine: newMachineOn(), offFor: 5 * time.Second, do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionCycle), state: power.On, atMost: 10 * time.Second},
+		{name: "native cycle, the answer is lost, seen", machine: newMachineOn(), offFor: 5 * time.Second, hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionCycle), state: power.On},
+		{name: "native cycle, the command is lost", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown,
 			message: "the cycle command was sent and not answered", sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, too short to be seen", machine: newMachineOn(), delay: 100 * time.Millisecond, offFor: 100 * time.Millisecond, do: with(cycle, power.WithNative()), kind: lifecycle.Unknown,
+		{name: "native cycle, too short to be seen", machine: newMachineOn(), delay: 100 * time.Millisecond, offFor: 100 * time.Millisecond, do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown,
 			message: "the cycle command was accepted, and its effect was not observed", sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, the BMC hangs on it", machine: newMachineOn(), hook: hangFirstCalls(powertest.Do, 1), do: with(cycle, power.WithNative()), kind: lifecycle.Unknown, sent: acts(power.ActionCycle), state: power.On},
-		{name: "native cycle, unsupported", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Invalid), do: with(cycle, power.WithNative()), kind: lifecycle.Invalid, sent: acts(power.ActionCycle), state: power.On, atMost: time.Nanosecond},
-		{name: "native cycle of a machine that is off", machine: newMachineOff(), do: with(cycle, power.WithNative()), sent: acts(power.ActionOn), state: power.On},
-		{name: "native cycle that stays off", machine: newMachineOn(), offFor: time.Hour, do: with(cycle, power.WithNative()), kind: lifecycle.Timeout, message: "last seen off", sent: acts(power.ActionCycle), state: power.Off},
+		{name: "native cycle, the BMC hangs on it", machine: newMachineOn(), hook: hangFirstCalls(powertest.Do, 1), do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Unknown, sent: acts(power.ActionCycle), state: power.On},
+		{name: "native cycle, unsupported", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Invalid), do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Invalid, sent: acts(power.ActionCycle), state: power.On, atMost: time.Nanosecond},
+		{name: "native cycle of a machine that is off", machine: newMachineOff(), do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionOn), state: power.On},
+		{name: "native cycle that stays off", machine: newMachineOn(), offFor: time.Hour, do: with(cycle, power.WithNativeCycle()), kind: lifecycle.Timeout, message: "last seen off", sent: acts(power.ActionCycle), state: power.Off},
 
 		{name: "reset", machine: newMachineOn(), do: reset, sent: acts(power.ActionReset), state: power.On},
 		{name: "reset of a machine that is off", machine: newMachineOff(), do: reset, kind: lifecycle.Precondition, state: power.Off},
@@ -276,7 +276,7 @@ func TestProgress(t *testing.T) {
 		}
 		var got []said
 		start := time.Now()
-		err := power.Cycle(t.Context(), m, node, power.WithSettle(3*time.Second), power.WithProgress(func(waitingFor, why string) {
+		err := power.Cycle(t.Context(), m, node, power.WithSettleTime(3*time.Second), power.WithProgress(func(waitingFor, why string) {
 			got = append(got, said{time.Since(start), waitingFor, why})
 		}))
 		require.NoError(t, err)
@@ -302,7 +302,7 @@ func TestProgress(t *testing.T) {
 func TestSettle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachineOn()
-		require.NoError(t, power.Cycle(t.Context(), m, node, power.WithSettle(42*time.Second)))
+		require.NoError(t, power.Cycle(t.Context(), m, node, power.WithSettleTime(42*time.Second)))
 		calls := m.Calls(powertest.Do)
 		require.Len(t, calls, 2)
 		require.GreaterOrEqual(t, calls[1].At.Sub(calls[0].At), 42*time.Second)
@@ -314,8 +314,8 @@ func TestOptions(t *testing.T) {
 		m := newMachineOff()
 		m.Hook = ignoreFirstCommands(many)
 		start := time.Now()
-		err := power.TurnOn(t.Context(), m, node, power.WithTimeout(10*time.Second), power.WithPoll(100*time.Millisecond, 200*time.Millisecond),
-			power.WithPoll(0, 0), power.WithQuiet(2*time.Second), power.WithProgress(nil))
+		err := power.TurnOn(t.Context(), m, node, power.WithTimeout(10*time.Second), power.WithPollInterval(100*time.Millisecond, 200*time.Millisecond),
+			power.WithPollInterval(0, 0), power.WithRetryInterval(2*time.Second), power.WithProgress(nil))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.Equal(t, 10*time.Second, time.Since(start))
 		sent := m.Calls(powertest.Do)
@@ -363,7 +363,7 @@ func TestSetBoot(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := &powertest.Machine{Keep: tt.keep, Hook: tt.hook}
+				m := &powertest.Machine{BootFilter: tt.keep, Hook: tt.hook}
 				err := power.SetBoot(t.Context(), m, node, tt.want)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "error: %v", err)
 				if tt.message != "" {
@@ -381,7 +381,7 @@ func TestSetBoot(t *testing.T) {
 // time, and might be erased.
 func TestSetBootClearsUnaskedPersistence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &powertest.Machine{Keep: func(b power.Boot) power.Boot { b.Persistent = true; return b }}
+		m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.Persistent = true; return b }}
 		err := power.SetBoot(t.Context(), m, node, power.Boot{Device: power.PXE, EFI: true})
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.ErrorContains(t, err, `it keeps "pxe, UEFI, persistent" after 3 writes and was told to clear it`)
@@ -409,9 +409,9 @@ func TestDifferences(t *testing.T) {
 		machine *powertest.Machine
 		known   powertest.Harness
 	}{
-		{"loses UEFI and persistence", &powertest.Machine{Keep: func(b power.Boot) power.Boot { return power.Boot{Device: b.Device} }},
+		{"loses UEFI and persistence", &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { return power.Boot{Device: b.Device} }},
 			powertest.Harness{LosesEFI: true, LosesPersist: true}},
-		{"loses the override", &powertest.Machine{Keep: func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} }},
+		{"loses the override", &powertest.Machine{BootFilter: func(power.Boot) power.Boot { return power.Boot{Device: power.DeviceNone} }},
 			powertest.Harness{LosesBoot: true}},
 		{"has no cycle and no soft-off", &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.Action == power.ActionCycle || c.Action == power.ActionSoftOff {
@@ -474,8 +474,8 @@ func TestSuiteFinds(t *testing.T) {
 	}{
 		{"deaf", "the machine is not on within 10s after on", &powertest.Machine{Hook: ignoreFirstCommands(many)}, itself},
 		{"mute", "State: the State failed as told", &powertest.Machine{Hook: failFirstCalls(powertest.State, many, false, lifecycle.Unavailable)}, itself},
-		{"forgetful", "Boot = no override, want pxe, UEFI, persistent", &powertest.Machine{Keep: func(power.Boot) power.Boot { return power.Boot{} }}, itself},
-		{"loses UEFI", "Boot = pxe, legacy, persistent, want pxe, UEFI, persistent", &powertest.Machine{Keep: func(b power.Boot) power.Boot { b.EFI = false; return b }}, itself},
+		{"forgetful", "Boot = no override, want pxe, UEFI, persistent", &powertest.Machine{BootFilter: func(power.Boot) power.Boot { return power.Boot{} }}, itself},
+		{"loses UEFI", "Boot = pxe, legacy, persistent, want pxe, UEFI, persistent", &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.EFI = false; return b }}, itself},
 		{"no session left", "goroutines asking 20 times each", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return &singleCallerController{Machine: m} }},
 		{"cycles what is off", "cycle of a machine that is off: kind", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return cycleTurnsOnController{m} }},
 		{"deaf to cancellation", "under a canceled context", &powertest.Machine{}, func(m *powertest.Machine) power.Controller { return contextIgnoringController{m} }},

@@ -7,7 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// TurnOff turns a machine off, and returns when the BMC has reported it off for 10 seconds, or twice the time of [WithSettle]. A
+// TurnOff turns a machine off, and returns when the BMC has reported it off for 10 seconds, or twice the time of [WithSettleTime]. A
 // machine that another program is restarting is off only briefly; TurnOff then turns it off again. To a machine that is off
 // already, nothing is sent. By default the operating system is not asked; see [WithSoftFirst] and [WithSoftOnly].
 //

@@ -24,7 +24,7 @@ type ContentRig struct {
 	// Put writes a file, and replaces an existing one.
 	Put func(ctx context.Context, name string, data []byte) error
 	// Timeout is how long the content may still serve the old version after a change. Default: 10 s.
-	Within time.Duration
+	Timeout time.Duration
 }
 
 // RunContent tests a [bootsrv.Content], and [bootsrv.Storer] if the content implements it. RunContent calls open for each case.
@@ -52,7 +52,7 @@ func RunContent(tb TB, open func(tb TB) ContentRig) {
 		{"Store rejects invalid names", true, contentSuite.testStoreRejectsInvalidNames},
 	} {
 		s := contentSuite{ContentRig: open(tb), ctx: tb.Context()}
-		if _, ok := s.Content.(bootsrv.Keeper); c.keeper && !ok {
+		if _, ok := s.Content.(bootsrv.Storer); c.keeper && !ok {
 			continue
 		}
 		if err := c.run(s); err != nil {
@@ -269,7 +269,7 @@ func (s contentSuite) waitForContent(name, want string) error {
 }
 
 func (s contentSuite) retryUntilTimeout(check func() error) error {
-	ctx, stop := context.WithTimeout(s.ctx, cmp.Or(s.Within, 10*time.Second))
+	ctx, stop := context.WithTimeout(s.ctx, cmp.Or(s.Timeout, 10*time.Second))
 	defer stop()
 	for {
 		err := check()
@@ -334,11 +334,11 @@ func (s contentSuite) testCanceledContext() error {
 }
 
 func (s contentSuite) storeFile(name string, write func(io.Writer) error) error {
-	keeper, ok := s.Content.(bootsrv.Keeper)
+	keeper, ok := s.Content.(bootsrv.Storer)
 	if !ok {
 		return errors.New("the content does not implement Storer")
 	}
-	return keeper.Keep(s.ctx, name, write)
+	return keeper.Store(s.ctx, name, write)
 }
 
 func newStringWriterFunc(text string) func(io.Writer) error {

@@ -91,7 +91,7 @@ func (m *faultyContent) List(_ context.Context, dir string) ([]string, error) {
 	return names, nil
 }
 
-func (m *faultyContent) Keep(ctx context.Context, name string, write func(io.Writer) error) error {
+func (m *faultyContent) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	if !fs.ValidPath(name) || name == "." || strings.Contains(name, "\x00") || len(name) > 1000 {
 		return lifecycle.Errorf(lifecycle.NotFound, "", "", "no name")
 	}
@@ -161,7 +161,7 @@ func TestRunContentFinds(t *testing.T) {
 			f := &recordingTB{ctx: t.Context()}
 			bootsrvtest.RunContent(f, func(bootsrvtest.TB) bootsrvtest.ContentRig {
 				m := &faultyContent{fault: fault, files: map[string][]byte{}, puts: map[string]int{}}
-				return bootsrvtest.ContentRig{Content: m, Put: m.putFile, Within: 100 * time.Millisecond}
+				return bootsrvtest.ContentRig{Content: m, Put: m.putFile, Timeout: 100 * time.Millisecond}
 			})
 			if want == "" {
 				require.Empty(t, f.all)

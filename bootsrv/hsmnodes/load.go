@@ -90,7 +90,7 @@ func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInter
 			f = &nodeAddresses{}
 			of[e.Component] = f
 		}
-		if mac, ok := bootsrv.NormalMAC(e.MAC); ok {
+		if mac, ok := bootsrv.NormalizeMAC(e.MAC); ok {
 			macs.recordOwner(mac, e.Component)
 			f.macs = append(f.macs, mac)
 		} else {

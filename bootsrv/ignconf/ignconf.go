@@ -30,7 +30,7 @@ type Compiler struct{ cfg Config }
 
 var (
 	_ bootsrv.Compiler = (*Compiler)(nil)
-	_ bootsrv.Critic   = (*Compiler)(nil)
+	_ bootsrv.Linter   = (*Compiler)(nil)
 )
 
 // New returns a compiler, and does no I/O.

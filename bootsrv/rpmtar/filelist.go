@@ -98,7 +98,7 @@ func (c Config) readFileList(h rpmfile.Header) (*fileList, error) {
 		return nil, err
 	}
 	if h.Has(tagFileDigestAlgo) {
-		algo, err := h.Numbers(tagFileDigestAlgo, min(h.Count(tagFileDigestAlgo), len(names))) // rpm has one, other tools one per file
+		algo, err := h.Uints(tagFileDigestAlgo, min(h.Count(tagFileDigestAlgo), len(names))) // rpm has one, other tools one per file
 		if err != nil || len(algo) == 0 {
 			return nil, errors.New("its header does not name the digest algorithm")
 		}
@@ -133,7 +133,7 @@ func (c Config) readFileNames(h rpmfile.Header) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	of, err := h.Numbers(tagDirIndexes, len(bases))
+	of, err := h.Uints(tagDirIndexes, len(bases))
 	if err != nil {
 		return nil, err
 	}
@@ -154,7 +154,7 @@ func (c Config) readFileNames(h rpmfile.Header) ([]string, error) {
 
 // readStringTag returns the n strings of a tag, or an error if one is too long.
 func (c Config) readStringTag(h rpmfile.Header, tag uint32, n int) ([]string, error) {
-	texts, err := h.Texts(tag, n)
+	texts, err := h.Strings(tag, n)
 	for _, text := range texts {
 		if len(text) > c.NameBytes {
 			return nil, fmt.Errorf("tag %d of its header has a name of %d bytes, more than the %d of Config.NameBytes", tag, len(text), c.NameBytes)
@@ -186,7 +186,7 @@ func (c Config) readFileAttributes(h rpmfile.Header, l *fileList) error {
 			return nil
 		}},
 	} {
-		values, err := h.Numbers(a.tag, len(l.files))
+		values, err := h.Uints(a.tag, len(l.files))
 		if err != nil {
 			return err
 		}
@@ -226,13 +226,13 @@ func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 	if !h.Has(tagFileInodes) {
 		return nil
 	}
-	inodes, err := h.Numbers(tagFileInodes, len(l.files))
+	inodes, err := h.Uints(tagFileInodes, len(l.files))
 	if err != nil {
 		return err
 	}
 	devices := make([]uint64, len(l.files))
 	if h.Has(tagFileDevices) {
-		if devices, err = h.Numbers(tagFileDevices, len(l.files)); err != nil {
+		if devices, err = h.Uints(tagFileDevices, len(l.files)); err != nil {
 			return err
 		}
 	}

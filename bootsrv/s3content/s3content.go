@@ -57,7 +57,7 @@ type Content struct {
 
 var (
 	_ bootsrv.Content = (*Content)(nil)
-	_ bootsrv.Keeper  = (*Content)(nil)
+	_ bootsrv.Storer  = (*Content)(nil)
 )
 
 // New returns a content, and does no I/O; the first use reports a bad Config as Invalid.

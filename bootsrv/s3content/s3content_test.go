@@ -37,7 +37,7 @@ func (k *rotatingCredentials) Credential(_ context.Context, name string) (lifecy
 	return lifecycle.Credential{Username: fmt.Sprintf("%s-key-%d", name, k.forgotten.Load()), Password: lifecycle.NewSecret(canary)}, nil
 }
 
-func (k *rotatingCredentials) Forget(string) { k.forgotten.Add(1) }
+func (k *rotatingCredentials) Invalidate(string) { k.forgotten.Add(1) }
 
 func startServer(t *testing.T, h http.Handler) s3content.Config {
 	t.Helper()
@@ -102,7 +102,7 @@ func TestConfig(t *testing.T) {
 			requireKind(t, lifecycle.Invalid, err)
 			_, err = c.List(t.Context(), "kickstarts")
 			requireKind(t, lifecycle.Invalid, err)
-			requireKind(t, lifecycle.Invalid, c.Keep(t.Context(), "a", func(io.Writer) error { return nil }))
+			requireKind(t, lifecycle.Invalid, c.Store(t.Context(), "a", func(io.Writer) error { return nil }))
 		})
 	}
 }
@@ -505,7 +505,7 @@ func TestKeep(t *testing.T) {
 			cfg := startServer(t, s)
 			c := s3content.New(cfg)
 			text := strings.Repeat("text", 100_000)
-			require.NoError(t, c.Keep(t.Context(), "clientpkgs/tar/a.tar.gz", write(text)))
+			require.NoError(t, c.Store(t.Context(), "clientpkgs/tar/a.tar.gz", write(text)))
 			got, _ := s.getObject("clientpkgs/tar/a.tar.gz")
 			require.Equal(t, sha256Hex(text), sha256Hex(got))
 			left, err := os.ReadDir(cfg.Spool)
@@ -516,11 +516,11 @@ func TestKeep(t *testing.T) {
 	t.Run("what is there is not written again", func(t *testing.T) {
 		s := newFakeS3()
 		s.putObject("a", "one")
-		require.NoError(t, s3content.New(startServer(t, s)).Keep(t.Context(), "a", func(io.Writer) error { t.Error("it was written"); return nil }))
+		require.NoError(t, s3content.New(startServer(t, s)).Store(t.Context(), "a", func(io.Writer) error { t.Error("it was written"); return nil }))
 	})
 	t.Run("somebody is first", func(t *testing.T) {
 		s := newFakeS3()
-		require.NoError(t, s3content.New(startServer(t, s)).Keep(t.Context(), "a", func(w io.Writer) error { s.putObject("a", "first"); return write("second")(w) }))
+		require.NoError(t, s3content.New(startServer(t, s)).Store(t.Context(), "a", func(w io.Writer) error { s.putObject("a", "first"); return write("second")(w) }))
 		got, _ := s.getObject("a")
 		require.Equal(t, "first", got)
 	})
@@ -534,7 +534,7 @@ func TestKeep(t *testing.T) {
 		names, err := c.List(t.Context(), "tar")
 		require.NoError(t, err)
 		require.Empty(t, names)
-		require.NoError(t, c.Keep(t.Context(), "tar/a", write("one")))
+		require.NoError(t, c.Store(t.Context(), "tar/a", write("one")))
 		data, _ := readFile(t, c, "tar/a")
 		require.Equal(t, "one", data)
 		names, err = c.List(t.Context(), "tar")
@@ -550,9 +550,9 @@ func TestKeep(t *testing.T) {
 			}
 			return r.Method == http.MethodPut
 		})
-		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).Keep(t.Context(), "a", write("x")))
+		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).Store(t.Context(), "a", write("x")))
 		cfg.Spool += "/none"
-		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).Keep(t.Context(), "a", write("x")))
+		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).Store(t.Context(), "a", write("x")))
 	})
 }
 
@@ -571,7 +571,7 @@ func TestKeepOverTLS(t *testing.T) {
 	c := s3content.New(s3content.Config{
 		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(), Spool: t.TempDir(),
 	})
-	require.NoError(t, c.Keep(t.Context(), "a", func(w io.Writer) error { _, err := w.Write([]byte("one")); return err }))
+	require.NoError(t, c.Store(t.Context(), "a", func(w io.Writer) error { _, err := w.Write([]byte("one")); return err }))
 	require.Equal(t, "+XxdKZQb+xsv2rCHSQargg==", digest.Load())
 	srv.Client().Transport = nil
 	_, err := s3content.New(s3content.Config{Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}}).Open(t.Context(), "a")

@@ -72,9 +72,9 @@ func (d *nodeDir) statFiles() ([]fileStamp, error) {
 		if err := d.checkFile(name, info); err != nil {
 			return nil, err
 		}
-		if total += info.Size(); total > d.cfg.TotalMax || len(files) == maxFiles {
+		if total += info.Size(); total > d.cfg.MaxTotalBytes || len(files) == maxFiles {
 			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
-				"the files in %s are more than %d, or have more than %d bytes: check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.TotalMax)
+				"the files in %s are more than %d, or have more than %d bytes: check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.MaxTotalBytes)
 		}
 		files = append(files, fileStamp{name, info})
 	}
@@ -86,8 +86,8 @@ func (d *nodeDir) checkFile(name string, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() {
 		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is not a regular file: remove it, or change its extension", name)
 	}
-	if info.Size() > d.cfg.FileMax {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has %d bytes, more than %d: split it", name, info.Size(), d.cfg.FileMax)
+	if info.Size() > d.cfg.MaxFileBytes {
+		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has %d bytes, more than %d: split it", name, info.Size(), d.cfg.MaxFileBytes)
 	}
 	return nil
 }
@@ -131,9 +131,9 @@ func (d *nodeDir) readFile(name string) ([]byte, error) {
 	if err := d.checkFile(name, info); err != nil {
 		return nil, err
 	}
-	data, err := io.ReadAll(io.LimitReader(f, d.cfg.FileMax+1))
-	if err == nil && int64(len(data)) > d.cfg.FileMax {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has more than %d bytes: split it", name, d.cfg.FileMax)
+	data, err := io.ReadAll(io.LimitReader(f, d.cfg.MaxFileBytes+1))
+	if err == nil && int64(len(data)) > d.cfg.MaxFileBytes {
+		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has more than %d bytes: split it", name, d.cfg.MaxFileBytes)
 	}
 	return data, classifyFileError(err)
 }

@@ -14,11 +14,11 @@ import (
 
 // Config configures the directory and its limits. Only Dir is required.
 type Config struct {
-	Dir      string
-	FileMax  int64        // bytes of one file. Default: 4 MiB
-	TotalMax int64        // bytes of all. Default: 64 MiB
-	Report   func(error)  // called when a load of Run fails; repeated errors are reported once
-	Log      *slog.Logger // likewise; nil means discard
+	Dir           string
+	MaxFileBytes  int64        // bytes of one file. Default: 4 MiB
+	MaxTotalBytes int64        // bytes of all. Default: 64 MiB
+	Report        func(error)  // called when a load of Run fails; repeated errors are reported once
+	Log           *slog.Logger // likewise; nil means discard
 }
 
 // Nodes is a [bootsrv.Nodes] with the nodes in YAML files. Until the first successful load, all lookups return Unavailable.
@@ -38,8 +38,8 @@ var _ bootsrv.Nodes = (*Nodes)(nil)
 
 // New returns a Nodes without nodes, and does no I/O; the first load reports a bad Config as Invalid.
 func New(cfg Config) *Nodes {
-	cfg.FileMax = cmp.Or(cfg.FileMax, 4<<20)
-	cfg.TotalMax = cmp.Or(cfg.TotalMax, 64<<20)
+	cfg.MaxFileBytes = cmp.Or(cfg.MaxFileBytes, 4<<20)
+	cfg.MaxTotalBytes = cmp.Or(cfg.MaxTotalBytes, 64<<20)
 	return &Nodes{cfg: cfg}
 }
 

@@ -48,7 +48,7 @@ func WithFetch(fetch func(ctx context.Context, host, endpoint string) error) Opt
 func API(tb TB, open func(tb TB) bss.API, opts ...Option) {
 	tb.Helper()
 	for _, c := range Checks() {
-		c.Run(conformance.Named(tb, c.Name), open(tb), opts...)
+		c.Run(conformance.WithPrefix(tb, c.Name), open(tb), opts...)
 	}
 }
 

@@ -115,7 +115,7 @@ func (c *Client) Start(ctx context.Context, id, template string, nodes []string)
 	for i, node := range nodes {
 		runs.Go(func() {
 			err := c.runOrResumeReboot(ctx, runID(id, node), rebootArgs{Node: node, Template: template})
-			if state := lifecycle.StateOf(err); state == "" || state == lifecycle.Open {
+			if state := lifecycle.StateOf(err); state == "" || state == lifecycle.StateOpen {
 				errs[i] = lifecycle.Errorf(lifecycle.Unavailable, op, node, "%w", err)
 			}
 		})
@@ -128,7 +128,7 @@ func (c *Client) Start(ctx context.Context, id, template string, nodes []string)
 func (c *Client) runOrResumeReboot(ctx context.Context, run string, args rebootArgs) error {
 	status, err := lifecycle.StatusOf(ctx, c.cfg.Journal, run)
 	switch {
-	case err == nil && status.State == lifecycle.Open:
+	case err == nil && status.State == lifecycle.StateOpen:
 		return lifecycle.Resume(ctx, run, c.rebuildPlan, lifecycle.WithJournal(c.cfg.Journal))
 	case !errors.Is(err, lifecycle.NotFound):
 		return err
@@ -164,14 +164,14 @@ func (c *Client) bootStatusFromRecords(ctx context.Context, records []lifecycle.
 	run := lifecycle.Summarize(records)
 	last := run.Steps[len(run.Steps)-1]
 	switch {
-	case run.State == lifecycle.Open && slices.ContainsFunc(run.Steps, mayHaveRebooted):
+	case run.State == lifecycle.StateOpen && slices.ContainsFunc(run.Steps, mayHaveRebooted):
 		return crus.BootStatus{State: crus.BootPartial, Message: "the reboot was interrupted"}, nil
-	case run.State == lifecycle.Open:
+	case run.State == lifecycle.StateOpen:
 		return crus.BootStatus{Message: "the reboot was interrupted"}, nil
-	case run.State == lifecycle.Refused:
+	case run.State == lifecycle.StateRefused:
 		return crus.BootStatus{State: crus.BootSkipped, Message: run.Message}, nil
-	case run.State == lifecycle.Undecided && last.Outcome != "": // only the node can tell whether the command has run
-	case run.State != lifecycle.Done:
+	case run.State == lifecycle.StateUnknown && last.Outcome != "": // only the node can tell whether the command has run
+	case run.State != lifecycle.StateDone:
 		return crus.BootStatus{State: crus.BootFailed, Message: run.Message}, nil
 	}
 	var args rebootArgs

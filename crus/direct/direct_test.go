@@ -46,7 +46,7 @@ func TestConformance(t *testing.T) {
 		require.NoError(t, w.Slurm().Drain(t.Context(), w.Compute().Nodes(), "test"))
 		b := direct.New(newTestConfig(w))
 		crustest.Boot(t, b, crustest.Site{Nodes: w.Compute().Nodes(), Template: "cos", Poll: time.Second, Timeout: time.Hour})
-		require.Zero(t, w.Compute().Boots(w.Compute().Nodes()[2]), "it was not selected")
+		require.Zero(t, w.Compute().BootCount(w.Compute().Nodes()[2]), "it was not selected")
 		require.ErrorIs(t, b.Check(t.Context(), "half", nil), lifecycle.Invalid)
 	})
 }
@@ -57,20 +57,20 @@ func TestSession(t *testing.T) {
 		w, s := newTestCluster(t, 9)
 		c := w.Compute()
 		nodes := c.Nodes()
-		c.Load(10 * time.Minute)
-		c.Break(nodes[1], fakes.NeverBoots)
-		c.Break(nodes[4], fakes.NeverRegisters)
-		c.Break(nodes[8], fakes.IgnoresReboot)
+		c.KeepBusy(10 * time.Minute)
+		c.SetBootFault(nodes[1], fakes.NeverBoots)
+		c.SetBootFault(nodes[4], fakes.NeverRegisters)
+		c.SetBootFault(nodes[8], fakes.IgnoresReboot)
 		b := direct.New(newTestConfig(w))
 		s.Boot = b
 		s.MaxFailed = 4
 		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
 		require.Equal(t, []string{nodes[1], nodes[4], nodes[8]}, c.Group("failed"))
-		require.Empty(t, c.Killed())
-		require.LessOrEqual(t, c.MostOut(), 3)
+		require.Empty(t, c.KilledJobs())
+		require.LessOrEqual(t, c.MaxUnavailable(), 3)
 		for _, i := range []int{0, 2, 3, 5, 6, 7} {
 			require.Equal(t, cos.Kernel, c.Image(nodes[i]))
-			require.Equal(t, 1, c.Boots(nodes[i]))
+			require.Equal(t, 1, c.BootCount(nodes[i]))
 		}
 	})
 }
@@ -89,7 +89,7 @@ func TestManagementNodeIsRefused(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, crus.BootDone, got[1].State)
 		require.Contains(t, got[0].Message, "management node")
-		require.Zero(t, w.Compute().Boots(nodes[0]))
+		require.Zero(t, w.Compute().BootCount(nodes[0]))
 	})
 }
 
@@ -134,7 +134,7 @@ func TestKilledAnywhere(t *testing.T) {
 			}
 			require.NoError(t, err, "killed at %d", kill)
 			for _, x := range w.Compute().Nodes() {
-				require.Equal(t, 1, w.Compute().Boots(x), "killed at %d", kill)
+				require.Equal(t, 1, w.Compute().BootCount(x), "killed at %d", kill)
 			}
 		})
 		return points.Load()
@@ -173,13 +173,13 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 			require.NoError(t, w.Slurm().Resume(t.Context(), c.Nodes()))
 			time.Sleep(time.Minute)
 			for _, x := range c.Nodes() {
-				c.Run(x, jobs)
+				c.RunJobs(x, jobs)
 			}
 			cfg.Journal = w.Journal().Controller("second")
 			b = direct.New(cfg)
 			s.Boot = b
 			err := crus.Run(t.Context(), s, lifecycle.WithJournal(cfg.Journal))
-			require.Empty(t, c.Killed())
+			require.Empty(t, c.KilledJobs())
 			require.NoError(t, err)
 		})
 	}
@@ -212,7 +212,7 @@ func testUpgradesAllNodes(t *testing.T, change func(*direct.Config)) {
 		s.Boot = direct.New(cfg)
 		require.NoError(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())))
 		for _, x := range w.Compute().Nodes() {
-			require.Equal(t, 1, w.Compute().Boots(x))
+			require.Equal(t, 1, w.Compute().BootCount(x))
 		}
 	})
 }
@@ -233,7 +233,7 @@ func TestDirectBootWithoutBSS(t *testing.T) {
 		cfg.BSS = nil
 		s.Boot = direct.New(cfg)
 		require.ErrorAs(t, crus.Run(t.Context(), s), &crus.FieldErrors{}, "nothing could give the nodes the image")
-		require.Zero(t, w.Compute().MostOut())
+		require.Zero(t, w.Compute().MaxUnavailable())
 	})
 }
 

@@ -81,7 +81,7 @@ func (c *Client) powerSteps(node string) []lifecycle.Step {
 		{ID: "boot-device", Summary: "boot from the network, once", Effect: lifecycle.Idempotent,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
 				if _, err := c.cfg.Power.Boot(ctx, bmc); errors.Is(err, lifecycle.Invalid) {
-					lifecycle.Remark(ctx, "the BMC has no boot override, so its boot order counts")
+					lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so its boot order counts")
 					return nil
 				}
 				return power.SetBoot(ctx, c.cfg.Power, bmc, power.Boot{Device: power.PXE, EFI: true})

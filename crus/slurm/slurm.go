@@ -275,7 +275,7 @@ func (c *Client) runCommand(ctx context.Context, name string, args ...string) (s
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var out bytes.Buffer
-	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{Name: name, Script: Scripts()[name], Args: args, Stdout: &out, Reads: name != Update})
+	_, err := c.cfg.Runner.Run(ctx, c.cfg.Node, lifecycle.Command{Name: name, Script: Scripts()[name], Args: args, Stdout: &out, ReadOnly: name != Update})
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) {
 		err = &lifecycle.Error{Kind: classifyExitError(exit, name), Err: err}

@@ -60,7 +60,7 @@ func (s suite) listMembers() []etcd.Member {
 // waitAllHealthy waits until every member is healthy.
 func (s suite) waitAllHealthy() []etcd.Member {
 	s.Helper()
-	return s.waitForMembers("every member to be healthy", func(members []etcd.Member) bool { return etcd.Tolerance(members) == (len(members)-1)/2 })
+	return s.waitForMembers("every member to be healthy", func(members []etcd.Member) bool { return etcd.FaultTolerance(members) == (len(members)-1)/2 })
 }
 
 func (s suite) waitForMembers(what string, holds func([]etcd.Member) bool) []etcd.Member {
@@ -165,12 +165,12 @@ func (s suite) testRebuildMember(m etcd.Member) {
 		s.Errorf("a second Join added another member: %v, then %v", joined, again)
 	}
 	members := s.listMembers()
-	if len(members) != 3 || etcd.Tolerance(members) != 0 {
+	if len(members) != 3 || etcd.FaultTolerance(members) != 0 {
 		s.Errorf("with a member that is yet to start: %+v, want 3 members and a tolerance of 0", members)
 	}
 	for _, other := range members {
 		if other.ID != joined.ID {
-			s.assertKind("MayLeave of a second member", etcd.MayLeave(members, other), lifecycle.Precondition)
+			s.assertKind("CheckCanLeave of a second member", etcd.CheckCanLeave(members, other), lifecycle.Precondition)
 			s.assertKind("Remove of a second member", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
 		}
 	}

@@ -28,7 +28,7 @@ func TestOneEndpoint(t *testing.T) {
 	w := newGRPCCluster(t)
 	members, err := newTestClient(w.clientURLs()[0]).Members(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 1, etcd.Tolerance(members), "%+v", members)
+	require.Equal(t, 1, etcd.FaultTolerance(members), "%+v", members)
 }
 
 func TestMembersThatAnswerAndAreNotHealthy(t *testing.T) {
@@ -48,7 +48,7 @@ func TestMembersThatAnswerAndAreNotHealthy(t *testing.T) {
 			require.True(t, members[1].Healthy)
 			require.False(t, members[2].Healthy)
 			require.Contains(t, members[2].Why, row.want)
-			require.ErrorContains(t, etcd.MayLeave(members, members[0]), "ncn-m003")
+			require.ErrorContains(t, etcd.CheckCanLeave(members, members[0]), "ncn-m003")
 		})
 	}
 }

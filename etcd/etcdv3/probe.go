@@ -142,5 +142,5 @@ func (c *Client) withClient(ctx context.Context, endpoint string, secure *tls.Co
 	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.Code(err) == codes.DeadlineExceeded) { // gRPC's timer may fire first
 		return lifecycle.Errorf(lifecycle.Timeout, "", "", "no answer in %v", c.cfg.Timeout)
 	}
-	return c.loginConfig().Explain(err)
+	return c.loginConfig().ClassifyError(err)
 }

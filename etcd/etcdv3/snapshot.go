@@ -40,7 +40,7 @@ func (c *Client) streamSnapshot(ctx context.Context, w io.Writer) error {
 	if err != nil && errors.Is(context.Cause(ctx), silent) {
 		return silent
 	}
-	return c.loginConfig().Explain(err)
+	return c.loginConfig().ClassifyError(err)
 }
 
 // idleTimeoutReader runs a timer while each Read waits.

@@ -68,7 +68,7 @@ func newKubernetesSite(nodes lifecycle.StaticInventory) *ncn.Site {
 func rebuildOrResume(ctx context.Context, site *ncn.Site, name string) error {
 	err := ncn.Rebuild(ctx, site.Host(name), ncn.Worker)
 	var stopped *lifecycle.StateError
-	if errors.As(err, &stopped) && stopped.State == lifecycle.Open {
+	if errors.As(err, &stopped) && stopped.State == lifecycle.StateOpen {
 		return site.Resume(ctx, stopped.Run) // in this process or in the next one
 	}
 	return err
@@ -88,7 +88,7 @@ func rebuildWorkers(ctx context.Context, site *ncn.Site, hosts []string) error {
 		return err
 	}
 	spec.ExpectedDisks = forecast.ExpectedDisks() // the job refuses to erase any other disk
-	spec.Policy = rollout.Policy{Canary: 1, Width: 2}
+	spec.Policy = rollout.Policy{Canary: 1, MaxConcurrent: 2}
 	return job.New(site.Journal, ncn.Kind(site)).Run(ctx, spec)
 }
 

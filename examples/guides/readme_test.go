@@ -19,7 +19,7 @@ func rebuildWorker(ctx context.Context, site *ncn.Site, name string) error {
 
 func rebootNodes(ctx context.Context, site *ncn.Site, hosts []string) error {
 	jobs := job.New(site.Journal, ncn.Kind(site))
-	policy := rollout.Policy{Canary: 1, Width: 2}
+	policy := rollout.Policy{Canary: 1, MaxConcurrent: 2}
 	return jobs.Run(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: hosts, Policy: policy})
 }
 

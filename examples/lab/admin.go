@@ -36,12 +36,12 @@ type Lock struct {
 func (l *Lab) newControlHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /lab/{$}", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, labInfo{l.dir}) })
-	mux.HandleFunc("GET /lab/check", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, newCheckResponse(l.Verdict())) })
+	mux.HandleFunc("GET /lab/check", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, newCheckResponse(l.Violations())) })
 	mux.HandleFunc("GET /lab/nodes", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, map[string]any{"nodes": l.Nodes()}) })
 	mux.HandleFunc("GET /lab/fault", func(w http.ResponseWriter, _ *http.Request) {
-		writeJSON(w, map[string]any{"unfired": append([]string{}, l.cluster.Unfired()...)})
+		writeJSON(w, map[string]any{"unfired": append([]string{}, l.cluster.UnfiredFaults()...)})
 	})
-	mux.HandleFunc("POST /lab/fault", handleJSON(`{"op":"power.set","host":"ncn-w001","kind":"ignore"}`, l.Arm))
+	mux.HandleFunc("POST /lab/fault", handleJSON(`{"op":"power.set","host":"ncn-w001","kind":"ignore"}`, l.InjectFault))
 	const budget = `{"namespace":"services","name":"web","labels":{"app":"web"},"maxUnavailable":"0"}`
 	mux.HandleFunc("POST /lab/budget", handleJSON(budget, l.addBudget))
 	mux.HandleFunc("DELETE /lab/budget", handleJSON(budget, l.removeBudget))

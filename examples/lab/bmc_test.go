@@ -32,8 +32,8 @@ func TestRebuildOverRedfish(t *testing.T) {
 	require.NoError(t, err)
 	var resets, boots []string
 	for _, e := range events {
-		require.NotEqual(t, lab.IPMI, e.Face, "%+v", e)
-		if e.Face != lab.Redfish {
+		require.NotEqual(t, lab.IPMI, e.Source, "%+v", e)
+		if e.Source != lab.Redfish {
 			continue
 		}
 		require.Equal(t, target, e.Node)

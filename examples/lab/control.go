@@ -76,7 +76,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 }
 
 // newCheckResponse returns the body that GET /lab/check answers with.
-func newCheckResponse(breaches []fakes.Breach) any {
+func newCheckResponse(breaches []fakes.Violation) any {
 	type breach struct {
 		Invariant string `json:"invariant"`
 		Detail    string `json:"detail"`
@@ -134,7 +134,7 @@ var (
 )
 
 // InjectFault arms a fault. The error is Invalid for a fault that cannot happen in a lab.
-func (l *Lab) Arm(f Fault) error {
+func (l *Lab) InjectFault(f Fault) error {
 	if err := l.checkFault(f); err != nil {
 		return lifecycle.Wrap(err, "lab.Arm", "")
 	}
@@ -155,9 +155,9 @@ func (l *Lab) Arm(f Fault) error {
 	case Ignore:
 		l.cluster.Ignore(match)
 	case Late:
-		l.cluster.Late(match, f.Duration.Duration)
+		l.cluster.DelayEffect(match, f.Duration.Duration)
 	case Stale:
-		l.cluster.Stale(match)
+		l.cluster.ServeStale(match)
 	case Crash:
 		l.cluster.Crash(match)
 	}

@@ -49,7 +49,7 @@
 //
 //	POST /oauth/token  a bearer token for examples/server, a signed JWT, for the credential "token"; GET /oauth/keys: its keys
 //	GET  /lab/        {"dir":"/home/…/lab"}
-//	GET  /lab/check   {"breaches":[{"invariant":"I7","detail":"…"}]}: what [Lab.Verdict] returns
+//	GET  /lab/check   {"breaches":[{"invariant":"I7","detail":"…"}]}: what [Lab.Violations] returns
 //	GET  /lab/nodes   {"nodes":[{"name":"ncn-w001","generation":1,"bootID":"…","image":"…","power":"on","up":true,
 //	                  "finished":true,"armed":false}, …]}: an array of [Node]
 //	POST /lab/fault   arms a [Fault]: {"op":"power.set","host":"ncn-w001","kind":"ignore"}; 204, or 400 with {"error":"…"}

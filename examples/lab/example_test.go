@@ -34,7 +34,7 @@ func ExampleStart() {
 	defer s.Close()
 	err = ncn.Backup(ctx, s.NCN.Host("ncn-w001"))
 	fmt.Println("backup:", err)
-	fmt.Println("broken invariants:", len(l.Verdict()))
+	fmt.Println("broken invariants:", len(l.Violations()))
 	// Output:
 	// backup: <nil>
 	// broken invariants: 0
@@ -60,12 +60,12 @@ func Example_drain() {
 	defer s.Close()
 
 	host := s.NCN.Host("ncn-w001")
-	careful := ncn.Draining(ncn.DrainArgs{Seconds: 600})
+	careful := ncn.WithDrain(ncn.DrainArgs{Seconds: 600})
 	p, err := ncn.PredictDrain(ctx, host, careful)
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println("refused:", len(p.Refused()), "blocked:", len(p.Blocked()))
+	fmt.Println("refused:", len(p.RefusedPods()), "blocked:", len(p.BlockedPods()))
 	s.NCN.Observe = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
 			log.Println(e.Detail) // "ncn-w001 to be empty: 1 of 3 pods are gone, …"
@@ -100,7 +100,7 @@ func ExampleReadWire() {
 		log.Fatal(err)
 	}
 	for _, e := range events {
-		fmt.Println(e.Face, e.Node, e.What, e.World.Generation)
+		fmt.Println(e.Source, e.Node, e.What, e.World.Generation)
 	}
 	// Output:
 	// world ncn-w001 boot 1

@@ -21,7 +21,7 @@ func openJournal(ctx context.Context, dir string) *labJournal {
 	j := &labJournal{Dir: journal.NewDir(dir)}
 	heads, _ := j.Dir.Find(ctx, lifecycle.Query{}) // the verdict reports a failure
 	for _, h := range heads {
-		if h.State != lifecycle.Open {
+		if h.State != lifecycle.StateOpen {
 			j.endedRuns = append(j.endedRuns, h.Run)
 		}
 	}
@@ -29,18 +29,18 @@ func openJournal(ctx context.Context, dir string) *labJournal {
 }
 
 // Find implements [lifecycle.Journal].
-func (j *labJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (j *labJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := j.Dir.Find(ctx, q)
-	return slices.DeleteFunc(heads, func(h lifecycle.Head) bool { return slices.Contains(j.endedRuns, h.Run) }), err
+	return slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool { return slices.Contains(j.endedRuns, h.Run) }), err
 }
 
 // checkRecordsReadable returns a breach of I14 for each run whose records cannot be read.
-func (j *labJournal) checkRecordsReadable(ctx context.Context) []fakes.Breach {
+func (j *labJournal) checkRecordsReadable(ctx context.Context) []fakes.Violation {
 	heads, err := j.Find(ctx, lifecycle.Query{})
 	if err != nil {
-		return []fakes.Breach{newJournalViolation(err)}
+		return []fakes.Violation{newJournalViolation(err)}
 	}
-	var all []fakes.Breach
+	var all []fakes.Violation
 	for _, h := range heads {
 		if h.Err != nil {
 			all = append(all, newJournalViolation(h.Err))
@@ -49,6 +49,6 @@ func (j *labJournal) checkRecordsReadable(ctx context.Context) []fakes.Breach {
 	return all
 }
 
-func newJournalViolation(err error) fakes.Breach {
-	return fakes.Breach{Invariant: "I14", Detail: "the journal in the lab's directory cannot be read: " + err.Error()}
+func newJournalViolation(err error) fakes.Violation {
+	return fakes.Violation{Invariant: "I14", Detail: "the journal in the lab's directory cannot be read: " + err.Error()}
 }

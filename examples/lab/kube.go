@@ -18,7 +18,7 @@ func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 		return err
 	}
 	f.kubeToken = lifecycle.NewSecret(randomHex(16))
-	api := fakekube.New(fakekube.Config{Cluster: l.cluster, Token: f.kubeToken, OnWire: l.wire.recordKubeRequest})
+	api := fakekube.New(fakekube.Config{Cluster: l.cluster, Token: f.kubeToken, OnEvent: l.wire.recordKubeRequest})
 	url, err := l.startHTTPServer(ctx, api, ca.serverConfig())
 	l.closers = append(l.closers, func() error { api.Close(); return nil })
 	f.kubeconfig = fakekube.Kubeconfig(url, f.kubeToken, ca.root)
@@ -35,7 +35,7 @@ func (r *wireRecorder) recordKubeRequest(e fakekube.Event) {
 	if e.Verb != "get" && e.Verb != "watch" && e.Body != "" {
 		d.Body = asJSON(e.Body)
 	}
-	r.recordEvent(Event{Face: Kubernetes, Node: r.nodeOf(e), What: e.Verb + " " + e.Resource, HTTP: d})
+	r.recordEvent(Event{Source: Kubernetes, Node: r.nodeOf(e), What: e.Verb + " " + e.Resource, HTTP: d})
 }
 
 // nodeOf returns the node that a request names, or the node of the pod that a request evicted or deleted. nodeOf returns ""

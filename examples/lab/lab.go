@@ -104,14 +104,14 @@ func (l *Lab) start(ctx context.Context) error {
 		return err
 	}
 	l.journal = openJournal(ctx, filepath.Join(l.dir, journalDir))
-	l.cluster.Watch(l.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}))
+	l.cluster.WatchStores(l.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}))
 	if l.wire, err = newWireRecorder(filepath.Join(l.dir, wireFile), l.cluster, l.cfg.Log); err != nil {
 		return err
 	}
 	l.closers = append(l.closers, l.wire.close, func() error { l.handlers.Wait(); l.work.Wait(); return nil })
 	l.access = accessInfo{key: signer.PublicKey(), secrets: map[string]credential{}, serviceAccount: lifecycle.NewSecret(randomHex(16))}
 	f := &l.access
-	l.cluster.Secret(f.serviceAccount.Reveal())
+	l.cluster.RegisterSecret(f.serviceAccount.Reveal())
 	for _, serve := range []func() error{
 		func() error { return l.serveSSH(f) },
 		func() error { return l.serveBMCs(f) },
@@ -125,9 +125,9 @@ func (l *Lab) start(ctx context.Context) error {
 		}
 	}
 	for _, s := range f.secrets {
-		l.cluster.Secret(s.Password)
+		l.cluster.RegisterSecret(s.Password)
 	}
-	l.cluster.Secret(f.kubeToken.Reveal())
+	l.cluster.RegisterSecret(f.kubeToken.Reveal())
 	if err := l.writeFiles(*f); err != nil {
 		return err
 	}
@@ -162,11 +162,11 @@ func (l *Lab) WireFile() string { return filepath.Join(l.dir, wireFile) }
 // Cluster returns the fake cluster behind the lab, for tests in the same process.
 func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 
-// Verdict returns the breaches of the library's invariants up to now. Verdict judges by what the fake cluster saw, by the runs
+// Violations returns the breaches of the library's invariants up to now. Verdict judges by what the fake cluster saw, by the runs
 // in Dir/journal, and by the backups in Dir/backups. An armed node is no breach while the journal has a run for the node that
 // is open or that asked for a person. A run whose records cannot be read is a breach of I14. Verdict leaves out the invariants
-// that cannot be judged from outside a program: see [fakes.Cluster.Watch].
-func (l *Lab) Verdict() []fakes.Breach {
+// that cannot be judged from outside a program: see [fakes.Cluster.WatchStores].
+func (l *Lab) Violations() []fakes.Violation {
 	return slices.Concat(l.journal.checkRecordsReadable(context.Background()), l.wire.checkQuorumLoss(), l.cluster.Check())
 }
 
@@ -194,7 +194,7 @@ func (l *Lab) serveSSH(f *accessInfo) error {
 		names[script] = name
 	}
 	srv, err := fakessh.Serve(fakessh.Config{
-		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{f.key}, Names: names, OnWire: l.wire.recordSSHEvent,
+		Cluster: l.cluster, Addr: loopback, AuthorizedKeys: []ssh.PublicKey{f.key}, Names: names, OnEvent: l.wire.recordSSHEvent,
 	})
 	if err != nil {
 		return err
@@ -231,7 +231,7 @@ func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
 	l.cluster.SetBMCCredential(n.Name, lifecycle.Credential{Username: cred.Username, Password: password}) // Vault, SCSD
 	ipmi, err := fakebmc.Serve(fakebmc.Config{
 		Addr: loopback, BMC: bmc, Backend: l.cluster.Power(), Username: cred.Username, Password: password,
-		OnWire: func(e fakebmc.Event) { l.wire.recordIPMIEvent(n.Name, e) },
+		OnEvent: func(e fakebmc.Event) { l.wire.recordIPMIEvent(n.Name, e) },
 	})
 	if err != nil {
 		return err
@@ -239,7 +239,7 @@ func (l *Lab) serveBMC(f *accessInfo, n lifecycle.Node) error {
 	if l.cfg.Redfish {
 		redfish, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
 			Addr: ipmi.Addr(), BMC: bmc, Backend: l.cluster.Power(), Username: cred.Username, Password: password,
-			OnWire: func(e fakebmc.RedfishEvent) { l.wire.recordRedfishRequest(n.Name, e) },
+			OnEvent: func(e fakebmc.RedfishEvent) { l.wire.recordRedfishRequest(n.Name, e) },
 		})
 		if err != nil {
 			return errors.Join(err, ipmi.Close())
@@ -269,7 +269,7 @@ func (l *Lab) serveEtcd(f *accessInfo) error {
 func (l *Lab) serveHTTP(ctx context.Context, f *accessInfo, sls []byte) error {
 	cred := credential{Username: "admin-client", Password: randomHex(16)}
 	services := fakehttp.New(fakehttp.Config{
-		Cluster: l.cluster, SLS: sls, OnWire: l.wire.recordHTTPRequest,
+		Cluster: l.cluster, SLS: sls, OnEvent: l.wire.recordHTTPRequest,
 		ClientID: cred.Username, ClientSecret: lifecycle.NewSecret(cred.Password), RequireToken: true,
 		VaultRole: "lab", VaultJWT: f.serviceAccount,
 	})

@@ -187,11 +187,11 @@ type wireLog struct {
 func (w wireLog) checkOrder(t *testing.T) {
 	require.True(t, slices.IsSortedFunc(w.events, func(a, b lab.Event) int { return a.Time.Compare(b.Time) }))
 	for _, e := range w.events {
-		if e.Node == w.node.Name || e.Face == lab.World {
+		if e.Node == w.node.Name || e.Source == lab.World {
 			continue
 		}
-		pulls := e.Face == lab.SSH && slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.offers"}, e.SSH.Command)
-		require.True(t, pulls || e.Face == lab.HTTP || e.Face == lab.Kubernetes && (e.HTTP.Method == http.MethodGet || strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")),
+		pulls := e.Source == lab.SSH && slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.offers"}, e.SSH.Command)
+		require.True(t, pulls || e.Source == lab.HTTP || e.Source == lab.Kubernetes && (e.HTTP.Method == http.MethodGet || strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")),
 			"nobody else is touched: %+v", e)
 	}
 }
@@ -200,12 +200,12 @@ func (w wireLog) checkOrder(t *testing.T) {
 // Node is like it.
 func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Cluster) {
 	seen := func(what string) func(lab.Event) bool {
-		return func(e lab.Event) bool { return e.Face == lab.Kubernetes && e.What == what }
+		return func(e lab.Event) bool { return e.Source == lab.Kubernetes && e.What == what }
 	}
 	cordon := w.findEvent(t, 0, seen("patch nodes"))
 	require.Contains(t, string(w.events[cordon].HTTP.Body), `"unschedulable":true`)
 	require.Contains(t, string(w.events[cordon].HTTP.Body), "lifecycle.ncnkit.io/cordoned-by")
-	wipe := w.findEvent(t, cordon, func(e lab.Event) bool { return e.Face == lab.SSH && e.SSH.Command == "ncn.wipe-start" })
+	wipe := w.findEvent(t, cordon, func(e lab.Event) bool { return e.Source == lab.SSH && e.SSH.Command == "ncn.wipe-start" })
 	evicted := 0
 	for i, e := range w.events {
 		if seen("create pods/eviction")(e) && e.HTTP.Status == http.StatusCreated {
@@ -237,13 +237,13 @@ func (w wireLog) checkKubernetes(t *testing.T, was kube.Node, world *fakes.Clust
 // it again, as it did before.
 func (w wireLog) checkServices(t *testing.T) {
 	cfs := func(e lab.Event) bool {
-		return e.Face == lab.HTTP && e.Node == w.node.Name && strings.HasPrefix(e.HTTP.Path, "/apis/cfs/") && e.HTTP.Status == http.StatusOK
+		return e.Source == lab.HTTP && e.Node == w.node.Name && strings.HasPrefix(e.HTTP.Path, "/apis/cfs/") && e.HTTP.Status == http.StatusOK
 	}
 	first := w.findEvent(t, 0, cfs)
 	cordon := w.findEvent(t, first, func(e lab.Event) bool { return e.What == "patch nodes" })
 	booted := w.findEvent(t, cordon, func(e lab.Event) bool { return e.What == lab.Booted && e.Node == w.node.Name })
 	w.findEvent(t, booted, cfs)
-	deployed := w.findEvent(t, booted, func(e lab.Event) bool { return e.Face == lab.HTTP && e.HTTP.Method == http.MethodPut })
+	deployed := w.findEvent(t, booted, func(e lab.Event) bool { return e.Source == lab.HTTP && e.HTTP.Method == http.MethodPut })
 	require.Equal(t, "/apis/v2/cps/deployment", w.events[deployed].HTTP.Path)
 	require.JSONEq(t, `{"nodes":["`+w.node.Name+`"]}`, string(w.events[deployed].HTTP.Body))
 	require.Equal(t, w.node.Name, w.events[deployed].Node)
@@ -261,7 +261,7 @@ func (w wireLog) checkPulls(t *testing.T, plan *lifecycle.Plan, inventory []life
 			want = len(facts.Images)
 		}
 		require.Equal(t, want, w.countEvents(func(e lab.Event) bool {
-			return e.Face == lab.SSH && e.Node == n.Name && e.SSH.SHA256 == hex.EncodeToString(sum[:]) && e.SSH.Exit != nil && e.SSH.Exit.Status == 0
+			return e.Source == lab.SSH && e.Node == n.Name && e.SSH.SHA256 == hex.EncodeToString(sum[:]) && e.SSH.Exit != nil && e.SSH.Exit.Status == 0
 		}), n.Name)
 	}
 }
@@ -323,7 +323,7 @@ func (w wireLog) checkBootDevice(t *testing.T) {
 func (w wireLog) checkBSS(t *testing.T) {
 	var armed []bool
 	for i, e := range w.events {
-		if e.Face != lab.HTTP || !strings.HasPrefix(e.HTTP.Path, "/apis/bss/boot/v1/bootparameters") || e.HTTP.Method == http.MethodGet {
+		if e.Source != lab.HTTP || !strings.HasPrefix(e.HTTP.Path, "/apis/bss/boot/v1/bootparameters") || e.HTTP.Method == http.MethodGet {
 			continue
 		}
 		require.Equal(t, http.MethodPatch, e.HTTP.Method)
@@ -333,7 +333,7 @@ func (w wireLog) checkBSS(t *testing.T) {
 		require.NoError(t, json.Unmarshal(e.HTTP.Body, &p))
 		require.Equal(t, []string{w.node.XName}, p.Hosts)
 		armed = append(armed, bss.Armed(p))
-		next := w.findEvent(t, i+1, func(e lab.Event) bool { return e.Face == lab.HTTP && e.Node == w.node.Name })
+		next := w.findEvent(t, i+1, func(e lab.Event) bool { return e.Source == lab.HTTP && e.Node == w.node.Name })
 		require.Equal(t, http.MethodGet, w.events[next].HTTP.Method, "each write is read back")
 		require.Equal(t, http.StatusOK, w.events[next].HTTP.Status)
 		u, err := url.Parse(w.events[next].HTTP.Path)
@@ -351,7 +351,7 @@ func (w wireLog) checkWorld(t *testing.T, before, after lab.Node) {
 	}
 	var seen []sight
 	for _, e := range w.events {
-		if e.Face == lab.World && e.Node == w.node.Name {
+		if e.Source == lab.World && e.Node == w.node.Name {
 			one := sight{e.What, e.World.BootID, e.World.Generation}
 			if e.What == lab.Installed {
 				one.boot = "" // who looks late sees it booted already
@@ -374,7 +374,7 @@ func (w wireLog) checkExecs(t *testing.T) int64 {
 	begun, ended := map[string]int{}, map[string]int{}
 	var archive int64
 	for _, e := range w.events {
-		if e.Face != lab.SSH || e.SSH.SHA256 == "" || e.Node != w.node.Name {
+		if e.Source != lab.SSH || e.SSH.SHA256 == "" || e.Node != w.node.Name {
 			continue
 		}
 		require.Contains(t, known, e.SSH.SHA256, "texts are constants; this one begins with %q", e.SSH.FirstLine)
@@ -536,7 +536,7 @@ func TestFaultsRefused(t *testing.T) {
 		require.Equal(t, http.StatusBadRequest, callControlAPI(t, s, http.MethodPost, "/lab/fault", fault, &out), fault)
 		require.Contains(t, out.Error, says, fault)
 	}
-	require.Empty(t, l.Cluster().Unfired())
+	require.Empty(t, l.Cluster().UnfiredFaults())
 	require.Equal(t, http.StatusMethodNotAllowed, callControlAPI(t, s, http.MethodPut, "/lab/fault", "{}", nil))
 	require.Equal(t, http.StatusMethodNotAllowed, callControlAPI(t, s, http.MethodPost, "/lab/check", "", nil))
 }
@@ -545,14 +545,14 @@ func TestFaultsRefused(t *testing.T) {
 func TestDoors(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
 	nodes := func() []lifecycle.Outage {
-		out, err := s.NCN.Out(t.Context())
+		out, err := s.NCN.UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		return out
 	}
 	require.Empty(t, nodes())
 	cordon := `{"node":"ncn-w001","by":"ops"}`
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodPost, "/lab/cordon", cordon, nil))
-	require.Equal(t, []lifecycle.Outage{{Host: "ncn-w001", By: "an administrator", Why: "cordoned"}}, nodes())
+	require.Equal(t, []lifecycle.Outage{{Host: "ncn-w001", By: "an administrator", Reason: "cordoned"}}, nodes())
 	require.Equal(t, http.StatusNoContent, callControlAPI(t, s, http.MethodDelete, "/lab/cordon", cordon, nil))
 	require.Empty(t, nodes())
 
@@ -561,7 +561,7 @@ func TestDoors(t *testing.T) {
 		p, err := ncn.PredictDrain(t.Context(), s.NCN.Host("ncn-w001"))
 		require.NoError(t, err)
 		n := 0
-		for _, f := range p.Blocked() {
+		for _, f := range p.BlockedPods() {
 			for _, b := range f.Budgets {
 				if b.Name == "never" {
 					n++
@@ -584,7 +584,7 @@ func TestDoors(t *testing.T) {
 		require.Equal(t, http.StatusBadRequest, callControlAPI(t, s, http.MethodPost, path, body, &out), body)
 		require.NotEmpty(t, out.Error)
 	}
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 }
 
 // A node may be armed while a run in the directory's journal owns that, and at no other time.
@@ -597,7 +597,7 @@ func TestVerdictKnowsTheJournal(t *testing.T) {
 			close(stop)
 		}
 	}))
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "%v", err)
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 	require.True(t, fetchNode(t, s, target).Armed)
 	require.Empty(t, fetchViolations(t, s))
 
@@ -609,8 +609,8 @@ func TestVerdictKnowsTheJournal(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, bss.Arm(t.Context(), s.NCN.BSS, other.XName))
 	require.True(t, fetchNode(t, s, other.Name).Armed)
-	want := fakes.Breach{Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run is responsible for it"}
-	require.Equal(t, []fakes.Breach{want}, l.Verdict())
+	want := fakes.Violation{Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run is responsible for it"}
+	require.Equal(t, []fakes.Violation{want}, l.Violations())
 	require.Equal(t, []string{want.Invariant + ": " + want.Detail}, fetchViolations(t, s))
 }
 
@@ -621,7 +621,7 @@ func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 	stop := make(chan struct{})
 	close(stop)
 	plan, err := rebuildWorker(t.Context(), s, target, lifecycle.WithStop(stop))
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), "%v", err)
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), "%v", err)
 	var facts struct {
 		Node                    lifecycle.Node
 		UUID, Boot              string
@@ -662,11 +662,11 @@ func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 // A damaged journal cannot acquit anybody.
 func TestVerdictOnADamagedJournal(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 	runs := filepath.Join(s.File.Journal, "runs")
 	require.NoError(t, os.MkdirAll(runs, 0o700))
 	require.NoError(t, os.WriteFile(filepath.Join(runs, "r1.jsonl"), []byte("no record\nno record\n"), 0o600))
-	found := l.Verdict()
+	found := l.Violations()
 	require.Len(t, found, 1)
 	require.Equal(t, "I14", found[0].Invariant)
 	require.Contains(t, found[0].Detail, "r1.jsonl")
@@ -690,7 +690,7 @@ func TestStartAgain(t *testing.T) {
 	kept := readTree(t, dir)
 
 	second, s := startLab(t, lab.Config{Dir: dir, Workers: 2, Speed: 1000})
-	require.Empty(t, second.Verdict(), "what ended is about another cluster")
+	require.Empty(t, second.Violations(), "what ended is about another cluster")
 	now := readTree(t, dir)
 	for name, text := range kept {
 		switch {
@@ -751,7 +751,7 @@ func TestCloseWhileCallsHang(t *testing.T) {
 	node, err := s.NCN.Inventory.Node(t.Context(), "ncn-w001")
 	require.NoError(t, err)
 	for _, op := range []fakes.Op{fakes.BSSGet, fakes.Exec, fakes.PowerState, fakes.KubeRead} {
-		require.NoError(t, l.Arm(lab.Fault{Op: op, Kind: lab.Hang}))
+		require.NoError(t, l.InjectFault(lab.Fault{Op: op, Kind: lab.Hang}))
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
@@ -772,7 +772,7 @@ func TestCloseWhileCallsHang(t *testing.T) {
 		_, err := s.NCN.Power.State(ctx, power.BMC{Name: strings.TrimSuffix(node.XName, "n0"), Host: node.BMC})
 		ended <- err
 	}()
-	for len(l.Cluster().Unfired()) > 0 {
+	for len(l.Cluster().UnfiredFaults()) > 0 {
 		time.Sleep(time.Millisecond)
 	}
 	began := time.Now()

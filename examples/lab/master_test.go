@@ -27,7 +27,7 @@ func TestRebuildMasterOverTheWire(t *testing.T) {
 	defer cancel()
 	require.NoError(t, ncn.Rebuild(ctx, s.NCN.Host("ncn-m001"), ncn.Master))
 	require.Equal(t, 2, l.Cluster().Machine("ncn-m001").Generation())
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 	members, err := s.NCN.Etcd.Members(ctx)
 	require.NoError(t, err)
 	require.Len(t, members, 3)

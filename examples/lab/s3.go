@@ -167,7 +167,7 @@ func (r *wireRecorder) recordS3Requests(next http.Handler) http.Handler {
 		answer := httptest.NewRecorder()
 		next.ServeHTTP(answer, req)
 		detail := &HTTPDetail{Method: req.Method, Path: req.URL.RequestURI(), Status: answer.Code}
-		r.recordEvent(Event{Face: S3, What: "request", HTTP: detail})
+		r.recordEvent(Event{Source: S3, What: "request", HTTP: detail})
 		for name, values := range answer.Header() {
 			w.Header()[name] = values
 		}

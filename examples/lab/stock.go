@@ -39,7 +39,7 @@ func (f *accessInfo) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, er
 	if err != nil {
 		return nil, err
 	}
-	world.Secret(ca.keyPEM)
+	world.RegisterSecret(ca.keyPEM)
 	// docs-csm, operations/kubernetes/Cert_Renewal_for_Kubernetes_and_Bare_Metal_EtcD.md
 	data := map[string]string{"ca.crt": ca.rootPEM, "tls.crt": ca.leafPEM, "tls.key": ca.keyPEM}
 	if err := setSecret(world, "kube-system", "kube-etcdbackup-etcd", data); err != nil {
@@ -64,7 +64,7 @@ func (l *Lab) serveStock(ctx context.Context, f *accessInfo) (err error) {
 		return err
 	}
 	bucket := newBucket(dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}), f.handler)
-	l.cluster.Secret(bucket.user.Password)
+	l.cluster.RegisterSecret(bucket.user.Password)
 	// Over HTTP, as CSM mounts the bucket: docs-csm, operations/utility_storage/Troubleshoot_S3FS_Mounts.md
 	if s.s3, err = l.startHTTPServer(ctx, l.wire.recordS3Requests(bucket), nil); err != nil {
 		return err

@@ -26,22 +26,22 @@ import (
 )
 
 // Source is the protocol or component in which the lab observed an [Event].
-type Face string
+type Source string
 
 // The sources of events.
 const (
-	SSH     Face = "ssh"
-	HTTP    Face = "http"
-	IPMI    Face = "ipmi"
-	Redfish Face = "redfish"
-	S3      Face = "s3"
+	SSH     Source = "ssh"
+	HTTP    Source = "http"
+	IPMI    Source = "ipmi"
+	Redfish Source = "redfish"
+	S3      Source = "s3"
 	// Kubernetes is the Kubernetes API. The lab records a watch when the watch begins, and records no lists.
-	Kubernetes Face = "kubernetes"
-	World      Face = "world"   // not seen on the wire: the state of a machine changed
-	Cluster    Face = "cluster" // not seen on the wire: the number of masters or storage nodes that may fail changed
+	Kubernetes Source = "kubernetes"
+	World      Source = "world"   // not seen on the wire: the state of a machine changed
+	Cluster    Source = "cluster" // not seen on the wire: the number of masters or storage nodes that may fail changed
 )
 
-// Events of the World. The events of the other faces are named by fakessh.EventType, fakebmc.What, "request" for HTTP and
+// Events of the World. The events of the other faces are named by fakessh.EventType, fakebmc.EventType, "request" for HTTP and
 // Redfish, and verb and resource for Kubernetes ("create pods/eviction").
 const (
 	Booted    = "boot"      // the operating system is up on a new boot; each machine begins with one
@@ -55,10 +55,10 @@ const (
 // The lab records a request when the answer is sent, and first records the changes of machines up to then. At a high speed, a
 // machine can therefore be recorded as down just before the command that turned the machine off.
 type Event struct {
-	Time time.Time `json:"time"` // when it was written down; events stand in that order
-	Face Face      `json:"face"`
-	Node string    `json:"node,omitempty"` // empty where no one node is meant
-	What string    `json:"what"`
+	Time   time.Time `json:"time"` // when it was written down; events stand in that order
+	Source Source    `json:"face"`
+	Node   string    `json:"node,omitempty"` // empty where no one node is meant
+	What   string    `json:"what"`
 
 	SSH     *SSHDetail     `json:"ssh,omitempty"`
 	HTTP    *HTTPDetail    `json:"http,omitempty"` // also of Kubernetes and S3
@@ -217,13 +217,13 @@ func (r *wireRecorder) recordStateChanges() {
 
 func (r *wireRecorder) recordStateChangesLocked() {
 	var now ClusterDetail
-	now.Masters, now.Storage = r.cluster.Tolerance()
+	now.Masters, now.Storage = r.cluster.FailureTolerance()
 	if r.first == nil {
 		r.first, r.last, r.least = &now, now, now
 	}
 	if now != r.last {
 		r.last, r.least = now, ClusterDetail{min(r.least.Masters, now.Masters), min(r.least.Storage, now.Storage)}
-		r.writeEvent(Event{Face: Cluster, What: Tolerates, Cluster: &now})
+		r.writeEvent(Event{Source: Cluster, What: Tolerates, Cluster: &now})
 	}
 	for _, m := range r.cluster.Machines() {
 		was := r.seen[m.Name()]
@@ -233,7 +233,7 @@ func (r *wireRecorder) recordStateChangesLocked() {
 		}
 		r.seen[m.Name()] = is
 		detail := &WorldDetail{Generation: is.generation, BootID: is.boot, Image: readBootedImage(m)}
-		tell := func(what string) { r.writeEvent(Event{Face: World, Node: m.Name(), What: what, World: detail}) }
+		tell := func(what string) { r.writeEvent(Event{Source: World, Node: m.Name(), What: what, World: detail}) }
 		if was.up && (!is.up || is.boot != was.boot) {
 			tell(Down)
 		}
@@ -248,14 +248,14 @@ func (r *wireRecorder) recordStateChangesLocked() {
 
 // checkQuorumLoss returns a breach for etcd if etcd has failed since the lab started, and a breach for Ceph if Ceph has. A cluster that
 // could not do without one node in the beginning causes no breach.
-func (r *wireRecorder) checkQuorumLoss() (breaches []fakes.Breach) {
+func (r *wireRecorder) checkQuorumLoss() (breaches []fakes.Violation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.first != nil && r.first.Masters > 0 && r.least.Masters < 0 {
-		breaches = append(breaches, fakes.Breach{Invariant: "I1", Detail: "etcd was without its quorum"})
+		breaches = append(breaches, fakes.Violation{Invariant: "I1", Detail: "etcd was without its quorum"})
 	}
 	if r.first != nil && r.first.Storage > 0 && r.least.Storage < 0 {
-		breaches = append(breaches, fakes.Breach{Invariant: "I1", Detail: "Ceph was below its minimum"})
+		breaches = append(breaches, fakes.Violation{Invariant: "I1", Detail: "Ceph was below its minimum"})
 	}
 	return breaches
 }
@@ -286,10 +286,10 @@ func (r *wireRecorder) writeEvent(e Event) {
 		r.log.Error("check the file system of the lab's directory", "error", r.err)
 	}
 	level := slog.LevelDebug
-	if e.Face == World {
+	if e.Source == World {
 		level = slog.LevelInfo
 	}
-	r.log.Log(context.Background(), level, e.What, "face", string(e.Face), "node", e.Node, "event", json.RawMessage(line))
+	r.log.Log(context.Background(), level, e.What, "face", string(e.Source), "node", e.Node, "event", json.RawMessage(line))
 }
 
 func (r *wireRecorder) recordSSHEvent(e fakessh.Event) {
@@ -297,18 +297,18 @@ func (r *wireRecorder) recordSSHEvent(e fakessh.Event) {
 	if e.Type == fakessh.Exit {
 		d.Exit = &Exit{Status: e.Status, In: e.In, Out: e.Out, Err: e.Err}
 	}
-	r.recordEvent(Event{Face: SSH, Node: e.Node, What: string(e.Type), SSH: d})
+	r.recordEvent(Event{Source: SSH, Node: e.Node, What: string(e.Type), SSH: d})
 }
 
 func (r *wireRecorder) recordIPMIEvent(node string, e fakebmc.Event) {
-	r.recordEvent(Event{Face: IPMI, Node: node, What: string(e.What), IPMI: &IPMIDetail{
+	r.recordEvent(Event{Source: IPMI, Node: node, What: string(e.Type), IPMI: &IPMIDetail{
 		BMC: e.BMC.Name, User: e.User, Suite: e.Suite, Action: string(e.Action), Param: e.Param, Data: hex.EncodeToString(e.Data),
 		Code: int(e.Code), Lost: e.Lost,
 	}})
 }
 
 func (r *wireRecorder) recordRedfishRequest(node string, e fakebmc.RedfishEvent) {
-	r.recordEvent(Event{Face: Redfish, Node: node, What: "request", Redfish: &RedfishDetail{
+	r.recordEvent(Event{Source: Redfish, Node: node, What: "request", Redfish: &RedfishDetail{
 		BMC: e.BMC.Name, User: e.User, Method: e.Method, Path: e.Path, Reset: e.Reset, Boot: e.Boot, Status: e.Status, Lost: e.Lost,
 	}})
 }
@@ -332,7 +332,7 @@ func (r *wireRecorder) recordHTTPRequest(e fakehttp.Event) {
 	case strings.HasPrefix(u.Path, "/apis/v2/cps/"):
 		node = r.knownNodeName(u.Query().Get("nodes"))
 	}
-	r.recordEvent(Event{Face: HTTP, Node: node, What: "request", HTTP: d})
+	r.recordEvent(Event{Source: HTTP, Node: node, What: "request", HTTP: d})
 }
 
 // parseSingleHost returns the host that boot parameters are for, or the node that projectors are deployed on. parseSingleHost returns "" when the

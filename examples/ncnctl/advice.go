@@ -20,7 +20,7 @@ const maxAdvised = 3
 func (a *app) jobFailure(ctx context.Context, s job.Status, driveErr error) error {
 	f := &commandError{what: "job " + s.ID, err: s.Err(), result: stateName(s), hints: listHints(s)}
 	f.next = a.listNextCommands(ctx, s)
-	if s.State == lifecycle.Open {
+	if s.State == lifecycle.StateOpen {
 		f.err, f.result = driveErr, "stopped, and can be continued"
 	} else {
 		a.addNodeAdvice(ctx, s, f)
@@ -35,9 +35,9 @@ func (a *app) jobFailure(ctx context.Context, s job.Status, driveErr error) erro
 	switch {
 	case needsPerson(s):
 		f.code, f.result = exitNeedsHuman, "a person must check the node"
-	case countState(s, job.Done) > 0:
+	case countState(s, job.HostDone) > 0:
 		f.code, f.result = exitPartial, f.result+"; "+countHosts(s)
-	case s.State != lifecycle.Open && countState(s, job.Refused) == len(listFailed(s)) && exitCode(f.err) != exitFailed:
+	case s.State != lifecycle.StateOpen && countState(s, job.HostRefused) == len(listFailed(s)) && exitCode(f.err) != exitFailed:
 		f.result = "" // all hosts that were tried were refused: the error says so
 	default:
 		f.code = exitFailed
@@ -46,7 +46,7 @@ func (a *app) jobFailure(ctx context.Context, s job.Status, driveErr error) erro
 }
 
 func needsPerson(s job.Status) bool {
-	return countState(s, job.NeedsHuman)+countState(s, job.Unknown) > 0
+	return countState(s, job.HostNeedsHuman)+countState(s, job.HostUnknown) > 0
 }
 
 func listFailed(s job.Status) []job.HostStatus {
@@ -79,13 +79,13 @@ func (a *app) listNextCommands(ctx context.Context, s job.Status) []string {
 	}
 	isSingleRun := s.Spec == nil // cannot be reopened
 	switch {
-	case s.State == lifecycle.Open:
+	case s.State == lifecycle.StateOpen:
 		next = append(next, a.formatCommand("continue", s.ID))
-		if s.Kind == crus.JobKind && countState(s, job.Running) > 0 {
+		if s.Kind == crus.JobKind && countState(s, job.HostRunning) > 0 {
 			cancel := a.formatCommand("cancel", s.ID, "--because", "TEXT")
 			next = append(next, cancel+"   # or return drained nodes to service")
 		}
-	case s.State != lifecycle.Done && !isSingleRun:
+	case s.State != lifecycle.StateDone && !isSingleRun:
 		next = append(next, a.formatCommand("continue", s.ID)+"   # once the cause is corrected")
 	}
 	if anew := buildNewJobArgs(s); anew != nil {
@@ -101,13 +101,13 @@ func (a *app) listNextCommands(ctx context.Context, s job.Status) []string {
 // result is nil while continuing may help: the job is not done, and no node has failed twice.
 func buildNewJobArgs(s job.Status) []string {
 	spec, err := job.SpecOf[ncn.Spec](s)
-	isStuck := func(h job.HostStatus) bool { return h.Attempts > 1 || s.State == lifecycle.Done }
-	if err != nil || s.State == lifecycle.Open || !slices.ContainsFunc(listFailed(s), isStuck) {
+	isStuck := func(h job.HostStatus) bool { return h.Attempts > 1 || s.State == lifecycle.StateDone }
+	if err != nil || s.State == lifecycle.StateOpen || !slices.ContainsFunc(listFailed(s), isStuck) {
 		return nil
 	}
 	var hosts []string
 	for _, h := range s.Hosts {
-		if h.State != job.Done && h.State != job.Skipped && slices.Contains(spec.Hosts, h.Name) {
+		if h.State != job.HostDone && h.State != job.HostSkipped && slices.Contains(spec.Hosts, h.Name) {
 			hosts = append(hosts, h.Name)
 		}
 	}
@@ -117,7 +117,7 @@ func buildNewJobArgs(s job.Status) []string {
 	if spec.Op == ncn.OpUpgrade { // it refuses an unused image, and only validates the nodes that are done
 		hosts = nil
 		for _, h := range s.Hosts {
-			if h.State != job.Skipped && slices.Contains(spec.Hosts, h.Name) {
+			if h.State != job.HostSkipped && slices.Contains(spec.Hosts, h.Name) {
 				hosts = append(hosts, h.Name)
 			}
 		}
@@ -144,8 +144,8 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *commandError) 
 	}
 	var hosts []string
 	for _, h := range s.Hosts {
-		isLeftOut := h.State == job.Done && (spec.Op == ncn.OpDrain || spec.Op == ncn.OpWipe)
-		needsAdvice := h.State.IsFailure() && (h.State != job.Refused || spec.Op.Rebuilds())
+		isLeftOut := h.State == job.HostDone && (spec.Op == ncn.OpDrain || spec.Op == ncn.OpWipe)
+		needsAdvice := h.State.IsFailure() && (h.State != job.HostRefused || spec.Op.Rebuilds())
 		if (isLeftOut || needsAdvice) && slices.Contains(spec.Hosts, h.Name) {
 			hosts = append(hosts, h.Name)
 		}
@@ -163,7 +163,7 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *commandError) 
 			continue
 		}
 		host := s.Hosts[slices.IndexFunc(s.Hosts, func(h job.HostStatus) bool { return h.Name == n.Node })]
-		if commands := a.listRecoveryCommands(ctx, spec, host, n); host.State == job.Refused {
+		if commands := a.listRecoveryCommands(ctx, spec, host, n); host.State == job.HostRefused {
 			f.next = append(commands, f.next...) // the job cannot go on before one of them
 		} else {
 			f.next = append(f.next, commands...)

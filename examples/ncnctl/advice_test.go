@@ -20,17 +20,17 @@ func TestExitCodeAndAdviceOfAJob(t *testing.T) {
 		code  int
 		next  string
 	}{
-		{lifecycle.Done, []job.HostState{job.Done, job.Skipped}, exitOK, ""},
-		{lifecycle.Done, []job.HostState{job.Done, job.Failed}, exitPartial, "logs j-b"},
-		{lifecycle.Failed, []job.HostState{job.Refused, job.Waiting}, exitRefused, "continue j"},
-		{lifecycle.Failed, []job.HostState{job.Refused, job.Failed}, exitFailed, "continue j"},
-		{lifecycle.Failed, []job.HostState{job.Done, job.Refused}, exitPartial, "continue j"},
-		{lifecycle.Failed, []job.HostState{job.Done, job.NeedsHuman}, exitNeedsHuman, "logs j-b"},
-		{lifecycle.Failed, []job.HostState{job.Failed, job.Unknown}, exitNeedsHuman, "logs j-b"},
-		{lifecycle.Failed, []job.HostState{job.Waiting, job.Waiting}, exitFailed, "continue j"},
-		{lifecycle.CanceledBy, []job.HostState{job.Canceled, job.Waiting}, exitFailed, "continue j"},
-		{lifecycle.Open, []job.HostState{job.Running, job.Waiting}, exitFailed, "continue j"},
-		{lifecycle.Open, []job.HostState{job.Done, job.Running}, exitPartial, "continue j"},
+		{lifecycle.StateDone, []job.HostState{job.HostDone, job.HostSkipped}, exitOK, ""},
+		{lifecycle.StateDone, []job.HostState{job.HostDone, job.HostFailed}, exitPartial, "logs j-b"},
+		{lifecycle.StateFailed, []job.HostState{job.HostRefused, job.HostWaiting}, exitRefused, "continue j"},
+		{lifecycle.StateFailed, []job.HostState{job.HostRefused, job.HostFailed}, exitFailed, "continue j"},
+		{lifecycle.StateFailed, []job.HostState{job.HostDone, job.HostRefused}, exitPartial, "continue j"},
+		{lifecycle.StateFailed, []job.HostState{job.HostDone, job.HostNeedsHuman}, exitNeedsHuman, "logs j-b"},
+		{lifecycle.StateFailed, []job.HostState{job.HostFailed, job.HostUnknown}, exitNeedsHuman, "logs j-b"},
+		{lifecycle.StateFailed, []job.HostState{job.HostWaiting, job.HostWaiting}, exitFailed, "continue j"},
+		{lifecycle.StateCanceled, []job.HostState{job.HostCanceled, job.HostWaiting}, exitFailed, "continue j"},
+		{lifecycle.StateOpen, []job.HostState{job.HostRunning, job.HostWaiting}, exitFailed, "continue j"},
+		{lifecycle.StateOpen, []job.HostState{job.HostDone, job.HostRunning}, exitPartial, "continue j"},
 	} {
 		status := job.Status{ID: "j", Kind: "firmware", Spec: []byte("{}"), State: c.state}
 		for i, state := range c.hosts {
@@ -56,13 +56,13 @@ func TestExitCodeAndAdviceOfAJob(t *testing.T) {
 // Without the finished storage node, the new upgrade would be refused for an unused image.
 func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
 	status := job.Status{
-		ID: "j", Kind: "ncn", State: lifecycle.Failed,
+		ID: "j", Kind: "ncn", State: lifecycle.StateFailed,
 		Spec: []byte(`{"op": "upgrade", "hosts": ["ncn-s001", "ncn-w001", "ncn-w002"],
 			"workerImage": {"path": "k8s", "version": "2"}, "storageImage": {"path": "ceph", "version": "3"}}`),
 		Hosts: []job.HostStatus{
-			{Name: "ncn-s001", State: job.Done},
-			{Name: "ncn-w001", State: job.Failed, Attempts: 2},
-			{Name: "ncn-w002", State: job.Skipped},
+			{Name: "ncn-s001", State: job.HostDone},
+			{Name: "ncn-w001", State: job.HostFailed, Attempts: 2},
+			{Name: "ncn-w002", State: job.HostSkipped},
 		},
 	}
 	require.Equal(t, "upgrade ncn-s001 ncn-w001 --worker-image k8s:2 --storage-image ceph:3",

@@ -95,10 +95,10 @@ func TestInterrupt(t *testing.T) {
 	require.Regexp(t, `next: ncnctl --site \S+ continue \S+\n`, said.String())
 	require.Regexp(t, `ncn-w001 +running .* boot-script: .*\nncn-w002 +waiting `, out.String())
 
-	require.NoError(t, l.Arm(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
+	require.NoError(t, l.InjectFault(lab.Fault{Op: "exec", Host: "ncn-w001", Name: "ncn.restore", Kind: lab.Hang}))
 	var out2, said2 syncBuffer
 	code = ncnctl(&out2, &said2, "continue", "ncn-w001")
-	require.Eventually(t, func() bool { return len(l.Cluster().Unfired()) == 0 }, patience, time.Millisecond, "the restore was not started")
+	require.Eventually(t, func() bool { return len(l.Cluster().UnfiredFaults()) == 0 }, patience, time.Millisecond, "the restore was not started")
 	sendInterrupt(t)
 	said2.waitForText(t, "Ctrl-C again")
 	require.NotContains(t, said2.String(), "can be continued")
@@ -117,7 +117,7 @@ func TestInterrupt(t *testing.T) {
 	var out3, said3 syncBuffer
 	require.Equal(t, exitOK, <-ncnctl(&out3, &said3, "continue", "ncn-w002"), said3.String())
 	require.Contains(t, out3.String(), "2 done")
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 }
 
 func TestExitCodes(t *testing.T) {
@@ -130,18 +130,18 @@ func TestExitCodes(t *testing.T) {
 		want int
 	}{
 		"none":                      {nil, exitOK},
-		"failed":                    {in(lifecycle.Failed, lifecycle.Timeout), exitFailed},
-		"canceled":                  {in(lifecycle.CanceledBy, lifecycle.Canceled), exitFailed},
-		"stopped":                   {in(lifecycle.Open, lifecycle.Canceled), exitFailed},
-		"refused":                   {in(lifecycle.Refused, lifecycle.Unavailable), exitRefused},
+		"failed":                    {in(lifecycle.StateFailed, lifecycle.Timeout), exitFailed},
+		"canceled":                  {in(lifecycle.StateCanceled, lifecycle.Canceled), exitFailed},
+		"stopped":                   {in(lifecycle.StateOpen, lifecycle.Canceled), exitFailed},
+		"refused":                   {in(lifecycle.StateRefused, lifecycle.Unavailable), exitRefused},
 		"invalid, no run":           {lifecycle.Errorf(lifecycle.Invalid, "op", "", "no"), exitRefused},
 		"a run that has ended":      {lifecycle.Errorf(lifecycle.Precondition, "op", "", "ended"), exitRefused},
 		"unavailable, no run":       {lifecycle.Errorf(lifecycle.Unavailable, "op", "", "down"), exitFailed},
-		"undecided":                 {in(lifecycle.Undecided, lifecycle.Unknown), exitNeedsHuman},
-		"needs a person":            {in(lifecycle.NeedsHuman, lifecycle.Denied), exitNeedsHuman},
+		"undecided":                 {in(lifecycle.StateUnknown, lifecycle.Unknown), exitNeedsHuman},
+		"needs a person":            {in(lifecycle.StateNeedsHuman, lifecycle.Denied), exitNeedsHuman},
 		"unknown, no run":           {lifecycle.Errorf(lifecycle.Unknown, "op", "", "lost"), exitNeedsHuman},
 		"held":                      {held, exitLocked},
-		"held, found when planning": {in(lifecycle.Refused, held), exitLocked},
+		"held, found when planning": {in(lifecycle.StateRefused, held), exitLocked},
 		"none of ours":              {errors.New("x"), exitFailed},
 	} {
 		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, exitCode(c.err)) })
@@ -156,7 +156,7 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 	var said syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
 	a.name = "rebuild"
-	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.Refused, Err: step}
+	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
 	require.Equal(t, exitRefused, a.reportError(lifecycle.Wrap(refusal, "lifecycle.Run", "ncn-w001")))
 	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody answers\uFFFD[2J\n"+
 		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())

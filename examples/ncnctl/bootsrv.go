@@ -129,7 +129,7 @@ func (c *bootContent) openRoot(a *app) (bootsrv.Content, error) {
 	return s3content.New(s3content.Config{
 		Bucket: bucket, Prefix: strings.TrimSuffix(prefix, "/"), Region: a.env("AWS_REGION"),
 		Endpoint: endpoint, PathStyle: endpoint != "", PlainHTTP: true, // the URL says which
-		Credentials: lifecycle.FixedCredentials{"s3": {Username: key, Password: lifecycle.NewSecret(secret)}},
+		Credentials: lifecycle.StaticCredentials{"s3": {Username: key, Password: lifecycle.NewSecret(secret)}},
 	}), nil
 }
 
@@ -183,7 +183,7 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 			return err
 		}
 		defer file.Close()
-		cfg.Audit = func(f bootsrv.Fetch) {
+		cfg.Audit = func(f bootsrv.FetchRecord) {
 			if err := json.NewEncoder(file).Encode(f); err != nil {
 				cfg.Log.Error("the audit cannot be written", "error", err)
 			}

@@ -82,10 +82,10 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 	if err != nil {
 		return err
 	}
-	if before.State != lifecycle.Open && before.Err() != nil && id != c.Job { // a host's newest job may be weeks old
+	if before.State != lifecycle.StateOpen && before.Err() != nil && id != c.Job { // a host's newest job may be weeks old
 		printField(a.stderr, "Cluster", a.site.File.Cluster)
 		printLine(a.stderr, "Reopen job %s (%s; %d hosts: %s), which ended %s at %s", id, kindName(before),
-			len(before.Hosts), abbreviateNames(hostNames(before)), before.State, formatTime(before.Last))
+			len(before.Hosts), abbreviateNames(hostNames(before)), before.State, formatTime(before.Updated))
 		if err := a.askConfirmation(ctx, c.confirmFlag, hostNames(before)); err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		return a.printDetachedJob(id)
 	}
 	err = a.runJob(ctx, jobs, id)
-	wasBlocked := before.State != lifecycle.Open || before.Paused != "" || countState(before, job.Held) > 0
+	wasBlocked := before.State != lifecycle.StateOpen || before.Paused != "" || countState(before, job.HostHeld) > 0
 	switch {
 	case !isDrivenElsewhere(err, id):
 		return a.reportJobResult(ctx, jobs, id, err)
@@ -175,7 +175,7 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err := a.controlHosts(id, hosts, func(h string) error { return jobs.Skip(ctx, id, h, c.Because) }); err != nil {
 		return err
 	}
-	if status, err := jobs.Get(ctx, id); err == nil && status.State != lifecycle.Open {
+	if status, err := jobs.Get(ctx, id); err == nil && status.State != lifecycle.StateOpen {
 		a.printStatus("next: %s", a.formatCommand("continue", id))
 	}
 	return nil
@@ -209,10 +209,10 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	}
 	status, getErr := jobs.Describe(ctx, id)
 	switch {
-	case getErr == nil && status.State == lifecycle.Done:
+	case getErr == nil && status.State == lifecycle.StateDone:
 		err := lifecycle.Precondition.Errorf("job %s was done before it could be canceled", id)
 		return withAdvice("", err, a.formatCommand("show", id))
-	case getErr != nil || status.State != lifecycle.CanceledBy || needsPerson(status):
+	case getErr != nil || status.State != lifecycle.StateCanceled || needsPerson(status):
 		return a.reportJobResult(ctx, jobs, id, err)
 	}
 	return a.printResult(status, func() { a.printJob(status) })

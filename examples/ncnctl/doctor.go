@@ -281,7 +281,7 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 		})
 		add(n.BMC != "" && c.Ciphers, "ciphers", "", func(ctx context.Context) error {
 			suites, err := ipmi.Probe(ctx, n.BMC) // sends no password
-			if err == nil && suites.Zero {
+			if err == nil && suites.AcceptsCipherZero {
 				return lifecycle.Denied.Errorf("the BMC accepts cipher suite 0: disable it with the vendor's tool")
 			}
 			return err
@@ -311,7 +311,7 @@ func checkLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error {
 // checkPlainLogin checks that commands run as root, on the machine whose boot ID Kubernetes has.
 func checkPlainLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error {
 	const script = `cat /proc/sys/kernel/random/boot_id; [ -w /etc ] || [ -w /run ] || echo unprivileged`
-	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncnctl.login", Script: script, Reads: true})
+	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncnctl.login", Script: script, ReadOnly: true})
 	if err != nil {
 		return err
 	}

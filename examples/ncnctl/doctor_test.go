@@ -34,7 +34,7 @@ func (o operator) removeFile(path string, nodes ...string) {
 }
 
 func (o operator) createFile(node, path string) {
-	require.NoError(o.t, o.Machine(node).Put(path, fakes.File{Mode: 0o644}))
+	require.NoError(o.t, o.Machine(node).PutFile(path, fakes.File{Mode: 0o644}))
 }
 
 func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
@@ -87,7 +87,7 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 			o.removeFile("/opt/cray/platform-utils/spire/fix-spire-on-storage.sh", "ncn-m001", "ncn-m002", "ncn-m003")
 		}},
 		"localhost:5000/ceph/ceph": {node: "ncn-s002", takeAway: func(o operator) {
-			o.Ceph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")
+			o.RunCeph("config", "set", "global", "container_image", "localhost:5000/ceph/ceph:v15.2.15")
 		}},
 		"no configuration management-25.3": {
 			node: "ncn-m002", flags: "--configuration management-25.3", takeAway: func(operator) {},

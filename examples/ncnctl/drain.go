@@ -36,7 +36,7 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 	}
 	rules := map[string]kube.Rule{}
 	for namespace, because := range d.Delete {
-		rules[namespace] = kube.Rule{Action: kube.Delete, Because: because}
+		rules[namespace] = kube.Rule{Action: kube.Delete, Reason: because}
 	}
 	for _, namespace := range d.Skip {
 		if rules[namespace].Action == kube.Delete {
@@ -100,7 +100,7 @@ func predictDrain(ctx context.Context, h ncn.Host, args *ncn.DrainArgs) (*kube.P
 	if args == nil {
 		return ncn.PredictDrain(ctx, h)
 	}
-	return ncn.PredictDrain(ctx, h, ncn.Draining(*args))
+	return ncn.PredictDrain(ctx, h, ncn.WithDrain(*args))
 }
 
 func (a *app) printPrediction(p *kube.Prediction) {
@@ -130,17 +130,17 @@ func (a *app) printPrediction(p *kube.Prediction) {
 			fmt.Fprintln(a.stdout)
 		}
 	}
-	if p.Empty() {
+	if p.IsEmpty() {
 		fmt.Fprintln(a.stdout, "Nothing is left to be evicted.")
 	}
 }
 
 func formatPod(f kube.PodForecast) []string {
-	what, why := string(f.Action), f.Why
+	what, why := string(f.Action), f.Reason
 	if f.Blocked {
 		what += ", waits"
 	}
-	if len(f.LocalData) > 0 && f.Action != kube.FateRefuse {
+	if len(f.LocalData) > 0 && f.Action != kube.BehaviorRefuse {
 		why = joinNonEmpty("; ", why, "loses the data of "+strings.Join(f.LocalData, ", "))
 	}
 	return []string{f.Pod.String(), f.Owner, what, why}
@@ -161,7 +161,7 @@ func printEvictions(w io.Writer, args *ncn.DrainArgs) {
 		case kube.Skip:
 			printLine(w, "Not evicted: the pods of namespace %s", namespace)
 		case kube.Delete:
-			printLine(w, "Deleted in spite of their budgets: the pods of namespace %s: %s", namespace, rule.Because)
+			printLine(w, "Deleted in spite of their budgets: the pods of namespace %s: %s", namespace, rule.Reason)
 		}
 	}
 }

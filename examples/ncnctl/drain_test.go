@@ -20,7 +20,7 @@ func TestDrainFlags(t *testing.T) {
 		GraceSeconds: new(int64(5)),
 		Namespaces: map[string]kube.Rule{
 			"a": {Action: kube.Skip}, "b": {Action: kube.Skip},
-			"c": {Action: kube.Delete, Because: "it, is = agreed"}, "d": {Action: kube.Delete, Because: "too"},
+			"c": {Action: kube.Delete, Reason: "it, is = agreed"}, "d": {Action: kube.Delete, Reason: "too"},
 		},
 	}}, args)
 
@@ -53,8 +53,8 @@ func TestDrainOfRefusedPods(t *testing.T) {
 	require.Equal(t, exitRefused, code)
 	var answer struct{ Predictions []kube.Prediction }
 	require.NoError(t, json.Unmarshal([]byte(out), &answer))
-	require.Len(t, answer.Predictions[0].Refused(), 1)
-	require.Contains(t, answer.Predictions[0].Refused()[0].Why, "cache")
+	require.Len(t, answer.Predictions[0].RefusedPods(), 1)
+	require.Contains(t, answer.Predictions[0].RefusedPods()[0].Reason, "cache")
 	code, out, _ = drain("--dry-run", "--delete", "default=nobody misses it")
 	require.Equal(t, exitOK, code)
 	require.Regexp(t, `default/bare +- +evict +loses the data of cache`, out)

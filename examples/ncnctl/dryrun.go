@@ -15,7 +15,7 @@ import (
 // dryRun prints the consequences of a request, its schedule, and the verdict on each step. dryRun
 // returns an error if a host or a step would be refused.
 func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration) error {
-	p.Policy.Width = cmp.Or(r.maxConcurrent, p.Policy.Width)
+	p.Policy.MaxConcurrent = cmp.Or(r.maxConcurrent, p.Policy.MaxConcurrent)
 	schedule, err := computeSchedule(ctx, p, each)
 	if err != nil {
 		return err
@@ -27,7 +27,7 @@ func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout,
 	data := map[string]any{"cluster": a.site.File.Cluster, "forecast": r.forecast, "schedule": schedule, "job": status}
 	err = a.printResult(data, func() {
 		a.printReview(a.stdout, p, r)
-		if len(p.Hosts) > 1 || len(schedule.Left) > 0 {
+		if len(p.Hosts) > 1 || len(schedule.NotStarted) > 0 {
 			a.printSchedule(schedule)
 		}
 		a.printVerdicts(status)
@@ -38,9 +38,9 @@ func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout,
 // computeSchedule assumes that the hosts that are out of service now stay so.
 func computeSchedule(ctx context.Context, r *rollout.Rollout, each time.Duration) (rollout.Schedule, error) {
 	var out []lifecycle.Outage
-	if r.Out != nil {
+	if r.Unavailable != nil {
 		var err error
-		if out, err = r.Out(ctx); err != nil {
+		if out, err = r.Unavailable(ctx); err != nil {
 			return rollout.Schedule{}, err
 		}
 	}
@@ -58,12 +58,12 @@ func (a *app) printSchedule(s rollout.Schedule) {
 	}
 	fmt.Fprintln(a.stdout)
 	a.printTable(rows)
-	if len(s.Left) > 0 {
-		printLine(a.stdout, "Not started: %s: %s", abbreviateNames(s.Left), s.Why)
+	if len(s.NotStarted) > 0 {
+		printLine(a.stdout, "Not started: %s: %s", abbreviateNames(s.NotStarted), s.Reason)
 		return
 	}
 	printLine(a.stdout, "Takes %v; at most %d unavailable, first at %s",
-		s.End.Sub(s.Start).Round(time.Second), len(s.Worst.Hosts), formatTime(s.Worst.Time))
+		s.End.Sub(s.Start).Round(time.Second), len(s.Peak.Hosts), formatTime(s.Peak.Time))
 }
 
 // printVerdicts prints all steps of a single host. Of several hosts, it prints only the refusals.
@@ -88,7 +88,7 @@ func (a *app) printVerdicts(status job.Status) {
 }
 
 func wouldFail(step lifecycle.StepStatus) bool {
-	return string(step.Outcome) == string(lifecycle.WouldFail)
+	return string(step.Outcome) == string(lifecycle.VerdictRefused)
 }
 
 // findRefusal gives all refusals one kind, and so one exit code.

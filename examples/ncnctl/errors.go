@@ -74,7 +74,7 @@ func (a *app) printAdvice(f *commandError) {
 // formatCause returns the text of an error as one line, without the state of its run. The line begins
 // with the error's host, unless that is the known one.
 func formatCause(err error, known string) string {
-	text, host := lifecycle.Cause(err), hostOf(err)
+	text, host := lifecycle.CauseText(err), hostOf(err)
 	if host != "" {
 		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
 	}
@@ -99,11 +99,11 @@ func exitCode(err error) int {
 	switch {
 	case err == nil:
 		return exitOK
-	case state == lifecycle.Undecided, state == lifecycle.NeedsHuman:
+	case state == lifecycle.StateUnknown, state == lifecycle.StateNeedsHuman:
 		return exitNeedsHuman
 	case errors.As(err, new(*lifecycle.LockedError)):
 		return exitLocked
-	case state == lifecycle.Refused:
+	case state == lifecycle.StateRefused:
 		return exitRefused
 	case state != "":
 		return exitFailed

@@ -85,9 +85,9 @@ func printStuckPods(ctx context.Context, w io.Writer, s *ncn.Site, spec ncn.Spec
 		if err != nil {
 			continue // the dry run of the drain has the error
 		}
-		for _, pod := range prediction.Blocked() {
-			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetView) bool { return b.Never }) {
-				printLine(w, "WARNING: the drain of %s could never evict %s: %s", n.Node, pod.Pod, pod.Why)
+		for _, pod := range prediction.BlockedPods() {
+			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.Never }) {
+				printLine(w, "WARNING: the drain of %s could never evict %s: %s", n.Node, pod.Pod, pod.Reason)
 			}
 		}
 	}

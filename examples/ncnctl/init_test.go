@@ -72,7 +72,7 @@ func TestDayOneAtACSMSite(t *testing.T) {
 				assert.Contains(t, n.Image, want.Path+"/"+want.Version, n.Name)
 				assert.Equal(t, "2 disarmed", formatNodeState(n), n.Name)
 			}
-			require.Empty(t, l.Verdict())
+			require.Empty(t, l.Violations())
 		})
 	}
 }

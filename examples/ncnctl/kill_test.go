@@ -173,12 +173,12 @@ func (r *killFixture) killAndResume(at killPoint) bool {
 	_ = cmd.Process.Kill() // an error means that it has just ended
 	killed := <-ended != nil
 
-	isOpen := r.jobState() == lifecycle.Open
+	isOpen := r.jobState() == lifecycle.StateOpen
 	require.True(r, killed || !isOpen, "a command that succeeded left its job open")
 	if isOpen {
 		before := r.runStatus()
 		require.Regexp(r, victim+` +done `, r.runNcnctl("continue", victim), "continue says what it did")
-		if before.State == lifecycle.Open {
+		if before.State == lifecycle.StateOpen {
 			require.Greater(r, r.runStatus().Epoch, before.Epoch)
 		}
 	}
@@ -215,7 +215,7 @@ func TestClosedOutputAndHangup(t *testing.T) {
 	checkStopped := func() {
 		t.Helper()
 		status := r.runStatus()
-		require.Equal(t, lifecycle.Open, status.State)
+		require.Equal(t, lifecycle.StateOpen, status.State)
 		for _, s := range status.Steps {
 			require.False(t, s.Begun, "step %s was interrupted", s.ID)
 		}
@@ -258,7 +258,7 @@ func (r *killFixture) jobState() lifecycle.State {
 
 // checkEnd checks that the node was rebuilt, once, and that no invariant was broken.
 func (r *killFixture) checkEnd() {
-	require.Equal(r, lifecycle.Done, r.runStatus().State)
+	require.Equal(r, lifecycle.StateDone, r.runStatus().State)
 	for _, n := range r.lab.Nodes() {
 		want := 1
 		if n.Name == victim {
@@ -269,8 +269,8 @@ func (r *killFixture) checkEnd() {
 		require.True(r, n.Finished, n.Name)
 	}
 	r.checkOneErase()
-	require.Equal(r, lifecycle.Done, r.jobState())
-	require.Empty(r, r.lab.Verdict())
+	require.Equal(r, lifecycle.StateDone, r.jobState())
+	require.Empty(r, r.lab.Violations())
 }
 
 // checkOneErase looks at what the erasing has said on the node, and at what came over the wire.
@@ -292,9 +292,9 @@ func (r *killFixture) checkOneErase() {
 	installed := 0
 	for _, e := range events {
 		switch {
-		case e.Face == lab.World && e.What == lab.Installed && e.Node == victim:
+		case e.Source == lab.World && e.What == lab.Installed && e.Node == victim:
 			installed++
-		case e.Face == lab.SSH && e.SSH.Command == "ncn.wipe-start":
+		case e.Source == lab.SSH && e.SSH.Command == "ncn.wipe-start":
 			require.Equal(r, victim, e.Node)
 		}
 	}

@@ -100,7 +100,7 @@ func TestScripts(t *testing.T) {
 
 // checkInvariants is "invariants": no invariant of the library may have been broken in the lab.
 func checkInvariants(ts *testscript.TestScript, _ bool, _ []string) {
-	if breaches := ts.Value(labKey{}).(*lab.Lab).Verdict(); len(breaches) > 0 {
+	if breaches := ts.Value(labKey{}).(*lab.Lab).Violations(); len(breaches) > 0 {
 		ts.Fatalf("broken invariants: %v", breaches)
 	}
 }
@@ -125,7 +125,7 @@ func injectFault(ts *testscript.TestScript, _ bool, args []string) {
 	dec := json.NewDecoder(bytes.NewReader([]byte(args[0])))
 	dec.DisallowUnknownFields()
 	ts.Check(dec.Decode(&f))
-	ts.Check(ts.Value(labKey{}).(*lab.Lab).Arm(f))
+	ts.Check(ts.Value(labKey{}).(*lab.Lab).InjectFault(f))
 }
 
 // holdRuns keeps every run at the end of its step power-on until release, however long the processes take that the script starts meanwhile.

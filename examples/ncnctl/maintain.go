@@ -69,7 +69,7 @@ func (c *maintainCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 
 func (c *maintainCmd) buildSession(ctx context.Context, a *app, s *site.Site) (maintenance.Session, error) {
 	session := maintenance.Session{
-		State: "MAINTENANCE", Workflow: "default", At: maintenance.Time{Time: time.Now()}, Metadata: map[string]any{},
+		State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()}, Metadata: map[string]any{},
 	}
 	if c.File != "" {
 		if err := readSession(a.stdin, c.File, &session); err != nil {
@@ -84,11 +84,11 @@ func (c *maintainCmd) buildSession(ctx context.Context, a *app, s *site.Site) (m
 		return session, lifecycle.Invalid.Errorf("the session has no hosts: name them, or give --all")
 	}
 	for _, plugin := range c.Plugin {
-		action := maintenance.Action{Plugin: plugin, Type: maintenance.Host, Metadata: parseValues(c.Set)}
+		action := maintenance.Action{Plugin: plugin, Type: maintenance.ActionHost, Metadata: parseValues(c.Set)}
 		session.Actions = append(session.Actions, action)
 	}
 	if !c.NotBefore.IsZero() {
-		session.At.Time = c.NotBefore
+		session.StartAt.Time = c.NotBefore
 	}
 	return session, nil
 }

@@ -62,7 +62,7 @@ func (a *app) moveCommand(ctx context.Context, s job.Status) string {
 	}
 	nodes, _ := a.site.NCN.Inventory.Nodes(ctx) // advice is optional
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
-		isLeft := func(h job.HostStatus) bool { return h.Name == n.Name && h.State != job.Done }
+		isLeft := func(h job.HostStatus) bool { return h.Name == n.Name && h.State != job.HostDone }
 		return slices.ContainsFunc(s.Hosts, isLeft) || a.site.NCN.CheckNotLocal(ncn.OpRebuild, n.Name) != nil
 	})
 	if len(nodes) == 0 {

@@ -40,7 +40,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	jobOf := map[string]string{}
 	for _, j := range open {
 		for _, h := range j.Hosts {
-			if h.State == job.Running || h.State == job.Waiting && jobOf[h.Name] == "" {
+			if h.State == job.HostRunning || h.State == job.HostWaiting && jobOf[h.Name] == "" {
 				jobOf[h.Name] = j.ID
 			}
 		}

@@ -171,7 +171,7 @@ func TestAllWaysHaveEqualEffects(t *testing.T) {
 					first = &got
 				}
 				require.Equal(t, *first, got, way)
-				require.Empty(t, l.Verdict(), way)
+				require.Empty(t, l.Violations(), way)
 			}
 		})
 	}

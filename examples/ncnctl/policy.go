@@ -11,20 +11,20 @@ import (
 
 // policyFlags has the common fields of a [rollout.Policy]. Programs can set the others.
 type policyFlags struct {
-	Width          int            `placeholder:"N" help:"Number of nodes that run at once. Default: 1."`
-	MaxUnavailable rollout.Amount `placeholder:"N|N%" help:"Limit for nodes out, also by others. Default: the width."`
-	Canary         int            `placeholder:"N" help:"Number of nodes that must succeed before the others start."`
-	Wave           rollout.Amount `placeholder:"N|N%" help:"Size of the first wave. Default: no waves."`
-	WaveGrowth     float64        `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
-	Soak           time.Duration  `placeholder:"TIME" help:"Pause after the canaries and between waves, such as 10m."`
-	Budget         rollout.Amount `placeholder:"N|N%" help:"Nodes that may fail before the job halts. Default: 0."`
-	Window         []windowFlag   `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
-	NotBefore      time.Time      `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
+	Width          int                  `placeholder:"N" help:"Number of nodes that run at once. Default: 1."`
+	MaxUnavailable rollout.IntOrPercent `placeholder:"N|N%" help:"Limit for nodes out, also by others. Default: the width."`
+	Canary         int                  `placeholder:"N" help:"Number of nodes that must succeed before the others start."`
+	Wave           rollout.IntOrPercent `placeholder:"N|N%" help:"Size of the first wave. Default: no waves."`
+	WaveGrowth     float64              `placeholder:"F" help:"Growth of the waves: 2 doubles each wave."`
+	Soak           time.Duration        `placeholder:"TIME" help:"Pause after the canaries and between waves, such as 10m."`
+	Budget         rollout.IntOrPercent `placeholder:"N|N%" help:"Nodes that may fail before the job halts. Default: 0."`
+	Window         []windowFlag         `sep:"none" help:"When nodes may start: 'Mon-Fri 22:00-05:00 Europe/Zurich'."`
+	NotBefore      time.Time            `placeholder:"TIME" help:"Earliest start, such as 2030-01-31T18:00:00Z."`
 }
 
 func (f policyFlags) toPolicy() rollout.Policy {
 	p := rollout.Policy{
-		Width: f.Width, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary, NotBefore: f.NotBefore,
+		MaxConcurrent: f.Width, MaxUnavailable: f.MaxUnavailable, Canary: f.Canary, NotBefore: f.NotBefore,
 		Waves:  rollout.Waves{First: f.Wave, Growth: f.WaveGrowth, Soak: f.Soak},
 		Budget: rollout.Budget{Total: f.Budget},
 	}
@@ -98,14 +98,14 @@ func formatWindow(w rollout.Window) string {
 
 // describePolicy says what a policy means for this number of hosts.
 func describePolicy(p rollout.Policy, hosts int) string {
-	parts := []string{fmt.Sprintf("%d at once", max(1, p.Width))}
+	parts := []string{fmt.Sprintf("%d at once", max(1, p.MaxConcurrent))}
 	add := func(isSet bool, format string, args ...any) {
 		if isSet {
 			parts = append(parts, fmt.Sprintf(format, args...))
 		}
 	}
-	var unset rollout.Amount
-	add(p.MaxUnavailable != unset, "at most %d unavailable", p.MaxUnavailable.Of(hosts))
+	var unset rollout.IntOrPercent
+	add(p.MaxUnavailable != unset, "at most %d unavailable", p.MaxUnavailable.HostCount(hosts))
 	add(p.Budget.Total == unset, "halts at the first failure")
 	add(p.Budget.Total != unset, "%s may fail", p.Budget.Total)
 	add(p.Canary > 0, "canaries: %d", p.Canary)

@@ -45,9 +45,9 @@ func TestPolicyFlags(t *testing.T) {
 		"--wave-growth", "1.5", "--soak", "10m", "--budget", "3,10%", "--not-before", "2030-01-31T18:00:00Z",
 		"--window", "Mon,Tue 22:00-05:00 Europe/Zurich").Reboot.Policy.toPolicy()
 	require.Equal(t, rollout.Policy{
-		Width: 4, MaxUnavailable: rollout.Amount{Percent: 25}, Canary: 1,
-		Waves:     rollout.Waves{First: rollout.Amount{Count: 2}, Growth: 1.5, Soak: 10 * time.Minute},
-		Budget:    rollout.Budget{Total: rollout.Amount{Count: 3, Percent: 10}},
+		MaxConcurrent: 4, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,
+		Waves:     rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 1.5, Soak: 10 * time.Minute},
+		Budget:    rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}},
 		Windows:   []rollout.Window{{Days: []time.Weekday{1, 2}, Start: "22:00", End: "05:00", Location: "Europe/Zurich"}},
 		NotBefore: time.Date(2030, 1, 31, 18, 0, 0, 0, time.UTC),
 	}, got)

@@ -54,7 +54,7 @@ func (a *app) startProgress(ctx context.Context, jobs *job.Service) *progressDis
 	p.countEnded = func(id string) (n int) {
 		status, _ := jobs.Get(ctx, id) // after an error, the count begins at 0
 		for _, h := range status.Hosts {
-			if h.State == job.Done || h.State == job.Skipped {
+			if h.State == job.HostDone || h.State == job.HostSkipped {
 				n++
 			}
 		}

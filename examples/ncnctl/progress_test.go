@@ -35,7 +35,7 @@ func TestBars(t *testing.T) {
 		Type: lifecycle.EventWait, Index: 7, Step: "power-off", Detail: "the BMC\x1b[2J" + strings.Repeat(" is busy", 20),
 	})
 	a.printStatus("a word")
-	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventEnd, State: lifecycle.Done})
+	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventEnd, State: lifecycle.StateDone})
 	ofJob(lifecycle.Event{Type: lifecycle.EventResult, Step: "ncn-w002", Index: 2, Outcome: lifecycle.OutcomeDone})
 	ofJob(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: paused"})
 	p.close()
@@ -58,7 +58,7 @@ func TestWatchPrintsOnlyChanges(t *testing.T) {
 	var out syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 	shown := map[string]string{}
-	first, second := job.HostStatus{Name: "ncn-w001", State: job.Waiting}, job.HostStatus{Name: "ncn-w002", State: job.Waiting}
+	first, second := job.HostStatus{Name: "ncn-w001", State: job.HostWaiting}, job.HostStatus{Name: "ncn-w002", State: job.HostWaiting}
 	a.printChanges(shown, job.Status{Hosts: []job.HostStatus{first}})
 	a.printChanges(shown, job.Status{Hosts: []job.HostStatus{second, first}})
 	require.Regexp(t, `^\S+ ncn-w001 waiting\n\S+ ncn-w002 waiting\n$`, out.String())
@@ -106,7 +106,7 @@ func TestQuietTellsLongWaits(t *testing.T) {
 		{Type: lifecycle.EventWait, Step: "validate", Detail: "a suite"},
 		{Type: lifecycle.EventWait, Step: "validate", Detail: "another suite", Time: began.Add(time.Minute)},
 		{Type: lifecycle.EventResult, Step: "validate", Outcome: lifecycle.OutcomeDone, Time: began.Add(time.Hour)},
-		{Type: lifecycle.EventEnd, State: lifecycle.Done, Time: began.Add(time.Hour)},
+		{Type: lifecycle.EventEnd, State: lifecycle.StateDone, Time: began.Add(time.Hour)},
 	} {
 		if e.Time.IsZero() {
 			e.Time = began
@@ -138,6 +138,6 @@ func TestFailureIsShownWhileTheHostCleansUp(t *testing.T) {
 		require.Contains(t, out.String(), "flash: failed: no power")
 		require.Equal(t, !quiet, strings.Contains(out.String(), "flash FAILED; tidy"))
 	}
-	h := job.HostStatus{State: job.Running, FailedStep: "flash", Message: "flash: no power", Steps: []lifecycle.StepStatus{{}}}
+	h := job.HostStatus{State: job.HostRunning, FailedStep: "flash", Message: "flash: no power", Steps: []lifecycle.StepStatus{{}}}
 	require.Contains(t, describeHost(h), h.Message)
 }

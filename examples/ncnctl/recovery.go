@@ -88,7 +88,7 @@ func (a *app) listRecoveryCommands(ctx context.Context, spec ncn.Spec, host job.
 	for _, check := range slices.Sorted(maps.Keys(own.Waive)) {
 		args = append(args, "--waive", check+"="+own.Waive[check])
 	}
-	if host.State != job.Refused {
+	if host.State != job.HostRefused {
 		if spec.Image == nil || !strings.Contains(n.Boots, spec.Image.Version) {
 			return nil
 		}

@@ -72,7 +72,7 @@ func keptFileOf(host string) string {
 }
 
 func (o operator) writeKeptFile(host, text string) {
-	require.NoError(o.t, o.Machine(host).Put(keptFileOf(host), fakes.File{Mode: 0o600, Data: []byte(text)}))
+	require.NoError(o.t, o.Machine(host).PutFile(keptFileOf(host), fakes.File{Mode: 0o600, Data: []byte(text)}))
 }
 
 func (o operator) requireInService(host, text string) {

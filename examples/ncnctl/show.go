@@ -57,7 +57,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		}
 		view.Status, view.Next = &status, a.listNextCommands(ctx, status)
 	}
-	if view.Node != nil && (id == "" || view.State != lifecycle.Open) { // an open job repairs its node itself
+	if view.Node != nil && (id == "" || view.State != lifecycle.StateOpen) { // an open job repairs its node itself
 		view.Next = append(view.Next, a.listRepairCommands(*view.Node)...)
 	}
 	return a.printResult(view, func() {
@@ -76,7 +76,7 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 
 // watchJob follows a job that another process drives.
 func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) error {
-	ticker := time.NewTicker(cmp.Or(jobs.Poll, rollout.DefaultPoll))
+	ticker := time.NewTicker(cmp.Or(jobs.PollInterval, rollout.DefaultPollInterval))
 	defer ticker.Stop()
 	shown := map[string]string{}
 	for {
@@ -89,11 +89,11 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) error 
 			return withAdvice("", err, a.formatCommand("show", id, "--watch"))
 		}
 		a.printChanges(shown, status)
-		if status.State != lifecycle.Open {
+		if status.State != lifecycle.StateOpen {
 			return a.reportJobResult(ctx, jobs, id, nil)
 		}
-		if status.NeedsHandover && countState(status, job.Running) == 0 {
-			return a.reportJobResult(ctx, jobs, id, lifecycle.Precondition.Errorf("%s", status.WaitsFor))
+		if status.NeedsHandover && countState(status, job.HostRunning) == 0 {
+			return a.reportJobResult(ctx, jobs, id, lifecycle.Precondition.Errorf("%s", status.WaitReason))
 		}
 		select {
 		case <-ctx.Done():
@@ -113,21 +113,21 @@ func (a *app) printChanges(shown map[string]string, status job.Status) {
 	for _, h := range status.Hosts {
 		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", string(h.State), countSteps(h)), describeHost(h)))
 	}
-	update("no new host starts:", status.WaitsFor)
+	update("no new host starts:", status.WaitReason)
 }
 
 // printJob prints a job with one row for each host.
 func (a *app) printJob(s job.Status) {
 	printLine(a.stdout, "Job %s: %s, %s; %s", s.ID, kindName(s), stateName(s), countHosts(s))
 	printLine(a.stdout, "Began %s for %s, last record %s",
-		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Last))
+		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
 	printField(a.stdout, "Last driver", s.Driver)
 	printField(a.stdout, "Paused", s.Paused)
 	printField(a.stdout, "Canceled", s.Canceled)
-	if countState(s, job.Waiting) > 0 {
+	if countState(s, job.HostWaiting) > 0 {
 		printField(a.stdout, "Halted", s.Halted)
 	}
-	printField(a.stdout, "No new host starts", s.WaitsFor)
+	printField(a.stdout, "No new host starts", s.WaitReason)
 	isPost := func(host string) bool { return host == ncn.PostStorage || host == ncn.PostKubernetes }
 	if kindName(s) == string(ncn.OpUpgrade) && !slices.ContainsFunc(hostNames(s), isPost) {
 		printField(a.stdout, "Post-upgrade", "not part of this job, because other nodes run another image")
@@ -178,7 +178,7 @@ func kindName(s job.Status) string {
 }
 
 func stateName(s job.Status) string {
-	if s.State == lifecycle.Open && s.Paused != "" {
+	if s.State == lifecycle.StateOpen && s.Paused != "" {
 		return "paused"
 	}
 	return string(s.State)
@@ -230,9 +230,9 @@ func listUnfinished(h job.HostStatus) []lifecycle.StepStatus {
 // shown at once, while the final steps still run.
 func describeHost(h job.HostStatus) string {
 	switch left := listUnfinished(h); {
-	case h.State == job.Running && h.FailedStep != "":
+	case h.State == job.HostRunning && h.FailedStep != "":
 		return "FAILED, cleans up: " + firstLine(h.Message)
-	case h.State == job.Running && len(left) > 0:
+	case h.State == job.HostRunning && len(left) > 0:
 		return left[0].ID + ": " + left[0].Summary
 	}
 	return strings.Replace(firstLine(h.Message), h.Name+": ", "", 1)

@@ -69,7 +69,7 @@ func TestContinueSingleRun(t *testing.T) {
 	stopped := make(chan struct{})
 	close(stopped)
 	err := ncn.Reboot(t.Context(), loadSite(t, l).NCN.Host("ncn-w001"), ncn.RunWith(lifecycle.WithStop(stopped)))
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err), err)
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err), err)
 	code, _, said := runOn(l, "reboot", "ncn-w001", "--confirm", "ncn-w001")
 	require.Equal(t, exitLocked, code, said)
 	code, out, said := runOn(l, "continue", "ncn-w001")

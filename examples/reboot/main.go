@@ -39,7 +39,7 @@ func reboot(ctx context.Context, siteFile string, nodes []string, opts ...lifecy
 	jobs := job.New(s.NCN.Journal, ncn.Kind(s.NCN)).With(append(opts, show, lifecycle.WithActor(s.NCN.Actor))...)
 	labels := map[string]string{"program": "reboot"}
 	if len(nodes) > 0 {
-		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: nodes, Policy: rollout.Policy{Width: 2}}
+		spec := ncn.Spec{Op: ncn.OpReboot, Hosts: nodes, Policy: rollout.Policy{MaxConcurrent: 2}}
 		return jobs.Run(ctx, spec, job.WithLabels(labels))
 	}
 	open, err := jobs.List(ctx, job.Filter{Open: true, Labels: labels})

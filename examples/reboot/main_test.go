@@ -24,6 +24,6 @@ func TestReboot(t *testing.T) {
 	for name, boot := range boots {
 		require.NotEqual(t, boot, l.Cluster().Machine(name).BootID(), name)
 	}
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 	require.NoError(t, reboot(t.Context(), l.SiteFile(), nil), "nothing is left to be continued")
 }

@@ -59,7 +59,7 @@ func handler(nodes lifecycle.Inventory, api kube.API, bmcs power.Controller) htt
 		if err := power.TurnOn(ctx, bmcs, bmc); err != nil {
 			return err
 		}
-		if err := kube.Ready(ctx, api, node); err != nil {
+		if err := kube.WaitReady(ctx, api, node); err != nil {
 			return err
 		}
 		return kube.Uncordon(ctx, api, node)

@@ -129,7 +129,7 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 		require.Equal(t, 2, n.Generation, "%s was installed once", n.Name)
 		require.False(t, n.Armed, n.Name)
 	}
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))
 	rest := <-log
 	require.Contains(t, rest, "stopping at the next safe point")

@@ -97,6 +97,6 @@ func (s *Site) addBackups(secrets lifecycle.Credentials) {
 		s.NCN.Backups = agecrypt.New(s.NCN.Backups, agecrypt.Config{Recipients: e.Recipients, Identities: secrets})
 	}
 	if r := f.Retain; r != nil {
-		s.NCN.Retain = &backup.Keep{Last: r.Last, Within: r.Within.Duration}
+		s.NCN.Retain = &backup.RetentionPolicy{Last: r.Last, Within: r.Within.Duration}
 	}
 }

@@ -45,8 +45,8 @@ type Locks struct {
 
 // Unlisted are BMCs that HSM does not know.
 type Unlisted struct {
-	Because string   `json:"because"`
-	BMCs    []string `json:"bmcs"` // xnames
+	Reason string   `json:"because"`
+	BMCs   []string `json:"bmcs"` // xnames
 }
 
 func (b BMCs) validate(wrong *fieldErrors) {
@@ -104,7 +104,7 @@ func (s *Site) withLockGuard(ctl power.Controller, locks power.Locks) power.Cont
 		opts = append(opts, power.AllowUnasked(l.AllowUnasked))
 	}
 	if u := l.AllowUnlisted; u != nil {
-		opts = append(opts, power.AllowUnlisted(u.Because, u.BMCs...))
+		opts = append(opts, power.AllowUnlisted(u.Reason, u.BMCs...))
 	}
 	return power.Guard(ctl, locks, opts...)
 }

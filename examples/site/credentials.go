@@ -142,8 +142,8 @@ type vaultToken struct{ secrets lifecycle.Credentials }
 
 // Token implements [lifecycle.TokenSource].
 func (v vaultToken) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
-	if cache, ok := v.secrets.(lifecycle.Forgetter); ok && fresh {
-		cache.Forget("vault")
+	if cache, ok := v.secrets.(lifecycle.Invalidator); ok && fresh {
+		cache.Invalidate("vault")
 	}
 	c, err := v.secrets.Credential(ctx, "vault")
 	return c.Password, err

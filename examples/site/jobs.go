@@ -33,26 +33,26 @@ func NewJobs(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *jo
 		kinds = append(kinds, crus.Kind(compute))
 	}
 	jobs := job.New(n.Journal, kinds...)
-	jobs.Poll = n.Poll
+	jobs.PollInterval = n.PollInterval
 	return jobs
 }
 
 // Jobs returns the jobs of the site's journal. Their records and runs get the options.
 func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 	jobs := NewJobs(s.NCN, s.Compute, s.File.Maintenance.toConfig(s.tls))
-	jobs.Poll = s.File.jobPollInterval()
-	jobs.Keep = cmp.Or(s.File.Keep.Duration, DefaultKeep)
+	jobs.PollInterval = s.File.jobPollInterval()
+	jobs.Retention = cmp.Or(s.File.Keep.Duration, DefaultKeep)
 	return jobs.With(opts...)
 }
 
 // Maintenance says what maintenance sessions can do besides rebooting and rebuilding hosts.
 type Maintenance struct {
-	Width    int                 `json:"width,omitempty"`    // hosts maintained at once. Default: 1
-	Plugins  map[string]Script   `json:"plugins,omitempty"`  // by plug-in: scripts that run on the host
-	Programs map[string][]string `json:"programs,omitempty"` // by plug-in: a program and its arguments, see maintenance.Program
-	Folder   string              `json:"folder,omitempty"`   // for downloads; without it there are none
-	From     []string            `json:"from,omitempty"`     // hosts that downloads may come from; .example.com is all below it
-	Private  []netip.Prefix      `json:"private,omitempty"`  // addresses of such hosts that are not public
+	MaxConcurrent int                 `json:"width,omitempty"`    // hosts maintained at once. Default: 1
+	Plugins       map[string]Script   `json:"plugins,omitempty"`  // by plug-in: scripts that run on the host
+	Programs      map[string][]string `json:"programs,omitempty"` // by plug-in: a program and its arguments, see maintenance.Program
+	Folder        string              `json:"folder,omitempty"`   // for downloads; without it there are none
+	From          []string            `json:"from,omitempty"`     // hosts that downloads may come from; .example.com is all below it
+	Private       []netip.Prefix      `json:"private,omitempty"`  // addresses of such hosts that are not public
 
 	Workflows      map[string]ncn.Spec `json:"workflows,omitempty"`      // besides "default": see maintenance.Config
 	ArchivePlugins bool                `json:"archivePlugins,omitempty"` // see maintenance.Config
@@ -77,7 +77,7 @@ func (m Maintenance) checkPlugins(wrong *fieldErrors) {
 
 func (m Maintenance) toConfig(trust *tls.Config) maintenance.Config {
 	s := maintenance.Config{
-		Width: m.Width, Folder: m.Folder, Workflows: m.Workflows, ArchivePlugins: m.ArchivePlugins,
+		MaxConcurrent: m.MaxConcurrent, DownloadDir: m.Folder, Workflows: m.Workflows, ArchivePlugins: m.ArchivePlugins,
 		Plugins: map[string]maintenance.Plugin{},
 	}
 	if m.Folder != "" {

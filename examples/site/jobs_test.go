@@ -47,7 +47,7 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 	server := load().Jobs()
 	add(server.Submit(ctx, ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w002"}}))
 	add(server.Submit(ctx, maintenance.Session{Hosts: []string{"ncn-w003"}, State: "MAINTENANCE", Workflow: "default",
-		At: maintenance.Time{Time: time.Now()}, Actions: []maintenance.Action{{Plugin: "reboot", Type: maintenance.Host}}}))
+		StartAt: maintenance.Time{Time: time.Now()}, Actions: []maintenance.Action{{Plugin: "reboot", Type: maintenance.ActionHost}}}))
 	add(server.Submit(ctx, crus.Spec{StartingLabel: "nodes-to-upgrade", UpgradingLabel: "nodes-currently-upgrading",
 		FailedLabel: "nodes-that-failed", UpgradeStepSize: 40, UpgradeTemplateID: "my-bos-session-template", WorkloadManagerType: "slurm"}))
 
@@ -58,11 +58,11 @@ func TestJobsOfOtherPrograms(t *testing.T) {
 	for _, id := range ids {
 		last, err := third.Wait(ctx, id)
 		require.NoError(t, err)
-		require.Equal(t, lifecycle.Done, last.State, "%s %s", last.Kind, last.Message)
+		require.Equal(t, lifecycle.StateDone, last.State, "%s %s", last.Kind, last.Message)
 	}
 	stop()
 	require.NoError(t, <-ended)
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 }
 
 // A maintenance session can rebuild masters, too.
@@ -73,16 +73,16 @@ func TestSessionRebuildsAMaster(t *testing.T) {
 	l, err := lab.Start(t.Context(), lab.Config{Dir: filepath.Join(t.TempDir(), "lab"), Masters: 3, Workers: 3, Speed: 1000})
 	require.NoError(t, err)
 	defer func() { require.NoError(t, l.Close()) }()
-	require.NoError(t, l.Cluster().Machine("ncn-m002").Put("/root/.config/sat/sat.toml", fakes.File{Mode: 0o600, Data: []byte("content\n")}))
+	require.NoError(t, l.Cluster().Machine("ncn-m002").PutFile("/root/.config/sat/sat.toml", fakes.File{Mode: 0o600, Data: []byte("content\n")}))
 	s, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
 	defer s.Close()
 	err = s.Jobs().Run(t.Context(), maintenance.Session{Hosts: []string{"ncn-m002", "ncn-w001"}, State: "MAINTENANCE", Workflow: "default",
-		At: maintenance.Time{Time: time.Now()}, Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.Host}}})
+		StartAt: maintenance.Time{Time: time.Now()}, Actions: []maintenance.Action{{Plugin: "rebuild", Type: maintenance.ActionHost}}})
 	require.NoError(t, err)
 	require.Equal(t, 2, l.Cluster().Machine("ncn-m002").Generation())
 	require.Equal(t, 2, l.Cluster().Machine("ncn-w001").Generation())
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 }
 
 // A server of jobs removes the records of runs that ended long ago, and keeps the others.

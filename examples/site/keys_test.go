@@ -202,8 +202,8 @@ func TestSSHKeyComesFromAnAgent(t *testing.T) {
 func TestRebuildKeepsThePathsOfTheSite(t *testing.T) {
 	l := startLabWith(t, lab.Config{Masters: 1, Storage: 1})
 	node := l.Cluster().Machine(worker)
-	require.NoError(t, node.Put("/opt/site/motd", fakes.File{Mode: 0o644, Data: []byte("welcome")}))
-	require.NoError(t, node.Put("/opt/other", fakes.File{Mode: 0o644}))
+	require.NoError(t, node.PutFile("/opt/site/motd", fakes.File{Mode: 0o644, Data: []byte("welcome")}))
+	require.NoError(t, node.PutFile("/opt/other", fakes.File{Mode: 0o644}))
 
 	s := loadWith(t, l, "archive: {paths: {worker: [/opt/typo]}, require: [/opt/typo]}")
 	require.Error(t, ncn.Backup(t.Context(), s.NCN.Host(worker)))

@@ -63,7 +63,7 @@ func (f *File) checkProcedure(wrong *fieldErrors) {
 func checkCommands(wrong *fieldErrors, key string, commands []Command) {
 	for i, c := range convertCommands(commands) {
 		if err := c.Check(); err != nil {
-			wrong.add("%s: %s", key, lifecycle.Cause(err))
+			wrong.add("%s: %s", key, lifecycle.CauseText(err))
 		}
 		if slices.ContainsFunc(commands[:i], func(other Command) bool { return other.Name == c.Name }) {
 			wrong.add("%s has %q twice: rename one", key, c.Name)

@@ -42,7 +42,7 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 		w.FailTest(node, "clock")
 		validation := begin("validate")
 		time.Sleep(30 * time.Minute)
-		require.Equal(t, lifecycle.Open, status(validation).State)
+		require.Equal(t, lifecycle.StateOpen, status(validation).State)
 		boot := w.Machine(node).BootID()
 		rebuild := begin("rebuild")
 		time.Sleep(25 * time.Minute)
@@ -52,8 +52,8 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 		second := begin("validate")
 		time.Sleep(time.Minute)
 		require.NotEqual(t, validation, second)
-		require.Equal(t, lifecycle.Open, status(rebuild).State, "the rebuild waits for the failing test")
-		require.Equal(t, lifecycle.Open, status(second).State)
+		require.Equal(t, lifecycle.StateOpen, status(rebuild).State, "the rebuild waits for the failing test")
+		require.Equal(t, lifecycle.StateOpen, status(second).State)
 		require.ErrorIs(t, ncn.Backup(ctx, n.Host(node), ncn.Worker), lifecycle.Conflict, "a backup needs a node at rest")
 	})
 }
@@ -79,7 +79,7 @@ func TestRebootJobsTogetherLeaveAWorker(t *testing.T) {
 		for _, id := range ids {
 			job, err := jobs.Get(ctx, id)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.Done, job.State, job.Message)
+			require.Equal(t, lifecycle.StateDone, job.State, job.Message)
 		}
 	})
 }

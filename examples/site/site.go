@@ -272,7 +272,7 @@ func (f File) buildSite() (*Site, error) {
 		AfterNode:     convertCommands(f.AfterNode),
 		Timeouts:      f.Timeouts.toNCNTimeouts(),
 		Settle:        f.Settle.Duration,
-		Poll:          f.Poll.Duration,
+		PollInterval:  f.Poll.Duration,
 	}
 	s.addBackups(secrets)
 	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential

@@ -43,7 +43,7 @@ func main() {
 func upgrade(path, version string, nodes []string) ncn.Spec {
 	return ncn.Spec{
 		Op: ncn.OpRebuild, Hosts: nodes, Role: ncn.Worker, Image: &bss.Image{Path: path, Version: version},
-		Policy: rollout.Policy{Width: 2, Canary: 1},
+		Policy: rollout.Policy{MaxConcurrent: 2, Canary: 1},
 	}
 }
 

@@ -23,7 +23,7 @@ func ExampleServe() {
 	machine := &powertest.Machine{}
 	srv, err := fakebmc.Serve(fakebmc.Config{
 		BMC: power.BMC{Name: "x3000c0s7b0"}, Backend: machine, Username: root.Username, Password: root.Password,
-		OnWire: func(e fakebmc.Event) { fmt.Println(e) },
+		OnEvent: func(e fakebmc.Event) { fmt.Println(e) },
 	})
 	if err != nil {
 		fmt.Println(err)

@@ -44,7 +44,7 @@ func (f *bootFlags) stopExpiryTimer() {
 
 // setBootOption answers Set System Boot Options (IPMI v2.0 §28.12).
 func (s *Server) setBootOption(ctx context.Context, e *Event, req []byte) ([]byte, error) {
-	e.What = BootWritten
+	e.Type = BootWritten
 	if len(req) < 1 {
 		return nil, types.CodeRequestDataTruncated
 	}
@@ -112,7 +112,7 @@ func (s *Server) expireBootFlags(seq int) {
 
 // getBootOption answers Get System Boot Options (IPMI v2.0 §28.13).
 func (s *Server) getBootOption(ctx context.Context, e *Event, req []byte) ([]byte, error) {
-	e.What = BootRead
+	e.Type = BootRead
 	if len(req) < 1 {
 		return nil, types.CodeRequestDataTruncated
 	}

@@ -100,12 +100,12 @@ func (w *packetConn) reportSessionOpened(addr string) {
 		return
 	}
 	sess.ProcMu.Lock()
-	e := Event{BMC: w.s.cfg.BMC, What: SessionOpened, Suite: cipherSuiteOf(sess.AuthAlg)}
+	e := Event{BMC: w.s.cfg.BMC, Type: SessionOpened, Suite: cipherSuiteOf(sess.AuthAlg)}
 	if sess.User != nil {
 		e.User = sess.User.Name
 	}
 	sess.ProcMu.Unlock()
-	w.s.cfg.OnWire(e)
+	w.s.cfg.OnEvent(e)
 }
 
 // requestsCipherSuiteZero reports whether a packet asks for a session without any algorithm.

@@ -7,23 +7,23 @@ import (
 )
 
 // EventType is the type of an [Event].
-type What string
+type EventType string
 
 // The event types.
 const (
-	SessionOpened What = "session opened" // RAKP message 3 was accepted
-	SessionClosed What = "session closed"
-	StatusRead    What = "status read"
-	GUIDRead      What = "system GUID read"
-	Commanded     What = "chassis command"
-	BootWritten   What = "boot option written"
-	BootRead      What = "boot option read"
+	SessionOpened  EventType = "session opened" // RAKP message 3 was accepted
+	SessionClosed  EventType = "session closed"
+	StatusRead     EventType = "status read"
+	GUIDRead       EventType = "system GUID read"
+	ChassisCommand EventType = "chassis command"
+	BootWritten    EventType = "boot option written"
+	BootRead       EventType = "boot option read"
 )
 
 // Event is a request that a server received.
 type Event struct {
 	BMC    power.BMC
-	What   What
+	Type   EventType
 	User   string       // user of the session
 	Suite  int          // cipher suite of the session (IPMI v2.0, table 22-20)
 	Action power.Action // action of a chassis command
@@ -35,9 +35,9 @@ type Event struct {
 
 // String returns the event as one line.
 func (e Event) String() string {
-	s := fmt.Sprintf("%s: %s by %s (suite %d)", e.BMC, e.What, e.User, e.Suite)
-	switch e.What {
-	case Commanded:
+	s := fmt.Sprintf("%s: %s by %s (suite %d)", e.BMC, e.Type, e.User, e.Suite)
+	switch e.Type {
+	case ChassisCommand:
 		s += " " + string(e.Action)
 	case BootWritten, BootRead:
 		s += fmt.Sprintf(" %d: % x", e.Param, e.Data)

@@ -37,7 +37,7 @@ func (s *Server) newHandlerRegistry() *handlers.Registry {
 		data, code, err := sessionSetup.Dispatch(ctx, h, uint8(end.NetFn), end.ID, req)
 		e := s.newEvent(h, SessionClosed)
 		e.Code = byte(code)
-		s.cfg.OnWire(e)
+		s.cfg.OnEvent(e)
 		return data, code, err
 	})
 	if s.cfg.SuiteZero {
@@ -79,13 +79,13 @@ func (s *Server) wrapCommand(do commandFunc) ipmiHandler {
 		} else {
 			e.Code = byte(code)
 		}
-		s.cfg.OnWire(e)
+		s.cfg.OnEvent(e)
 		return data, code, nil
 	}
 }
 
-func (s *Server) newEvent(h *handlers.HandlerContext, what What) Event {
-	e := Event{BMC: s.cfg.BMC, What: what}
+func (s *Server) newEvent(h *handlers.HandlerContext, what EventType) Event {
+	e := Event{BMC: s.cfg.BMC, Type: what}
 	if h.Session != nil {
 		e.Suite = cipherSuiteOf(h.Session.AuthAlg)
 	}
@@ -129,7 +129,7 @@ func completionCodeOf(err error) types.CompletionCode {
 
 // handleChassisStatus answers Get Chassis Status (IPMI v2.0 §28.2).
 func (s *Server) handleChassisStatus(ctx context.Context, e *Event, _ []byte) ([]byte, error) {
-	e.What = StatusRead
+	e.Type = StatusRead
 	state, err := s.cfg.Backend.State(ctx, s.cfg.BMC)
 	if err != nil {
 		return nil, err
@@ -139,7 +139,7 @@ func (s *Server) handleChassisStatus(ctx context.Context, e *Event, _ []byte) ([
 
 // handleChassisControl answers Chassis Control (IPMI v2.0 §28.3).
 func (s *Server) handleChassisControl(ctx context.Context, e *Event, req []byte) ([]byte, error) {
-	e.What = Commanded
+	e.Type = ChassisCommand
 	var c chassis.ChassisControlRequest
 	if err := c.Unpack(req); err != nil {
 		return nil, types.CodeRequestDataTruncated

@@ -46,7 +46,7 @@ type Config struct {
 	// the timer. Nil means time.AfterFunc. A test can set AfterFunc to control the time.
 	AfterFunc func(d time.Duration, f func()) (stop func() bool)
 	// OnEvent is called for each request, from several goroutines, and must return quickly. OnEvent may be nil.
-	OnWire func(Event)
+	OnEvent func(Event)
 }
 
 // Server is one BMC on a UDP socket, safe for concurrent use.
@@ -120,8 +120,8 @@ func (c *Config) validateAndSetDefaults(op string) error {
 	if c.AfterFunc == nil {
 		c.AfterFunc = func(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
 	}
-	if c.OnWire == nil {
-		c.OnWire = func(Event) {}
+	if c.OnEvent == nil {
+		c.OnEvent = func(Event) {}
 	}
 	return nil
 }

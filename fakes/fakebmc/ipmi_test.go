@@ -135,7 +135,7 @@ func TestOnWire(t *testing.T) {
 		t.Run(fmt.Sprint(suite), func(t *testing.T) {
 			var s eventRecorder
 			m := &powertest.Machine{Initial: power.On}
-			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnWire = s.recordEvent })
+			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnEvent = s.recordEvent })
 			c := openIPMISession(t, srv.Addr(), types.CipherSuiteID(suite))
 			require.Equal(t, 1, srv.Sessions())
 			status, err := c.GetChassisStatus(t.Context())
@@ -150,10 +150,10 @@ func TestOnWire(t *testing.T) {
 			require.Error(t, err)
 			closeSession(t, c)
 
-			e := func(what fakebmc.What) fakebmc.Event {
-				return fakebmc.Event{BMC: bmc, What: what, User: "root", Suite: suite}
+			e := func(what fakebmc.EventType) fakebmc.Event {
+				return fakebmc.Event{BMC: bmc, Type: what, User: "root", Suite: suite}
 			}
-			cycle, write, unknown, read, nmi := e(fakebmc.Commanded), e(fakebmc.BootWritten), e(fakebmc.BootWritten), e(fakebmc.BootRead), e(fakebmc.Commanded)
+			cycle, write, unknown, read, nmi := e(fakebmc.ChassisCommand), e(fakebmc.BootWritten), e(fakebmc.BootWritten), e(fakebmc.BootRead), e(fakebmc.ChassisCommand)
 			cycle.Action = power.ActionCycle
 			write.Param, write.Data = 5, []byte{0xa0, 0x04, 0, 0, 0}
 			unknown.Param, unknown.Data, unknown.Code = 7, []byte{1}, 0x80
@@ -203,7 +203,7 @@ func TestBackendErrors(t *testing.T) {
 			m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				return true, lifecycle.Errorf(kind, "test", "", "no")
 			}}
-			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnWire = s.recordEvent })
+			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnEvent = s.recordEvent })
 			c := openIPMISession(t, srv.Addr(), 3)
 			c.WithRetry(0)
 			_, err := c.ChassisControl(t.Context(), chassis.ChassisControlPowerUp)
@@ -257,7 +257,7 @@ func TestBootFlags(t *testing.T) {
 
 // If the backend loses the UEFI bit, a read shows that instead of returning the written bytes.
 func TestBootFlagsLost(t *testing.T) {
-	m := &powertest.Machine{Keep: func(b power.Boot) power.Boot { b.EFI = false; return b }}
+	m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.EFI = false; return b }}
 	srv := startIPMIServer(t, m)
 	c := openIPMISession(t, srv.Addr(), 17)
 	defer closeSession(t, c)
@@ -402,7 +402,7 @@ func TestRelay(t *testing.T) {
 		case string(p.Data) == "drop":
 			return fakebmc.Verdict{Drop: true}
 		case string(p.Data) == "thrice":
-			return fakebmc.Verdict{Again: 2}
+			return fakebmc.Verdict{Duplicates: 2}
 		case string(p.Data) == "late":
 			return fakebmc.Verdict{Delay: 30 * time.Millisecond}
 		case string(p.Data) == "never":

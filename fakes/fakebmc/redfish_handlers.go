@@ -58,7 +58,7 @@ func (s *RedfishServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.calls.Done()
 	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.CallTimeout)
 	defer cancel()
-	if !sleepContext(ctx, s.cfg.Personality.Slow) {
+	if !sleepContext(ctx, s.cfg.Personality.ResponseDelay) {
 		return
 	}
 	e := RedfishEvent{BMC: s.cfg.BMC, Method: r.Method, Path: r.URL.Path, IfMatch: r.Header.Get("If-Match")}
@@ -66,11 +66,11 @@ func (s *RedfishServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	e.Status, e.Lost = max(a.status, http.StatusOK), a.lost
 	if a.lost {
 		e.Status = 0
-		s.cfg.OnWire(e)
+		s.cfg.OnEvent(e)
 		dropConnection(w)
 		return
 	}
-	s.cfg.OnWire(e) // before the answer, so that a client with the answer can rely on the event
+	s.cfg.OnEvent(e) // before the answer, so that a client with the answer can rely on the event
 	for k, v := range a.header {
 		w.Header()[k] = v
 	}
@@ -171,7 +171,7 @@ func (s *RedfishServer) simulateBusy(r *http.Request) (a reply, busy bool) {
 		body, _ = io.ReadAll(io.LimitReader(r.Body, maxRequest))
 		r.Body = io.NopCloser(bytes.NewReader(body))
 	}
-	if !strings.Contains(r.Method+" "+string(body), refusal.Of) {
+	if !strings.Contains(r.Method+" "+string(body), refusal.Match) {
 		return a, false
 	}
 	s.mu.Lock()
@@ -218,7 +218,7 @@ func (s *RedfishServer) applyDueWrites(ctx context.Context) {
 func (s *RedfishServer) scheduleWrite(ctx context.Context, do func(context.Context) error) error {
 	s.mu.Lock()
 	s.version++
-	late := s.cfg.Personality.Late
+	late := s.cfg.Personality.WriteDelay
 	if late > 0 && !s.cfg.Personality.IgnoresWrites {
 		s.due = append(s.due, delayedWrite{time.Now().Add(late), do})
 	}

@@ -39,19 +39,19 @@ type RedfishConfig struct {
 	// CallTimeout is the time limit of a call to Backend; 0 means 30 seconds. After a timeout, the server sends no answer.
 	CallTimeout time.Duration
 	// OnEvent is called for each request, from several goroutines, and must return quickly. OnEvent may be nil.
-	OnWire func(RedfishEvent)
+	OnEvent func(RedfishEvent)
 }
 
 // Personality has the quirks of a BMC. The zero Personality is a BMC that obeys the standard. The fields may be combined.
 type Personality struct {
-	IgnoresWrites  bool          // reports success, but does nothing
-	Lies           power.State   // always reports this power state
-	Late           time.Duration // delay of a write's effect, which then happens at the next request
-	Slow           time.Duration // delay of each answer
-	Booting        int           // number of requests that get 503 with Retry-After: 1
-	PowerStates    []string      // states for the next reads of the System, one per read: "PoweringOn", or "null"
-	NotImplemented []string      // ResetTypes, or "Boot", that get the status 501
-	AlreadyIs409   bool          // refuses On if the machine is on, and ForceOff if it is off (Dell)
+	IgnoresWrites   bool          // reports success, but does nothing
+	FixedPowerState power.State   // always reports this power state
+	WriteDelay      time.Duration // delay of a write's effect, which then happens at the next request
+	ResponseDelay   time.Duration // delay of each answer
+	Booting         int           // number of requests that get 503 with Retry-After: 1
+	PowerStates     []string      // states for the next reads of the System, one per read: "PoweringOn", or "null"
+	NotImplemented  []string      // ResetTypes, or "Boot", that get the status 501
+	AlreadyIs409    bool          // refuses On if the machine is on, and ForceOff if it is off (Dell)
 
 	ResetTypes    []string // ResetType@Redfish.AllowableValues; nil means all but PowerCycle and Off. Cray EX: On, ForceOff, Off
 	NoAllowable   bool     // lists no ResetTypes at all
@@ -76,7 +76,7 @@ type Personality struct {
 	// baseboard of NVIDIA HGX.
 	GPUBoard bool
 	// Busy refuses some requests for a while.
-	Busy Refusal
+	Busy BusyResponse
 
 	SessionOnly bool // does not support basic authentication
 	Sessions    int  // session slots; 0 means 4
@@ -84,8 +84,8 @@ type Personality struct {
 }
 
 // BusyResponse makes a BMC refuse matching requests for a while. The zero BusyResponse refuses nothing.
-type Refusal struct {
-	Of        string        // matches requests whose method or body contains this text: "PATCH", `"On"`
+type BusyResponse struct {
+	Match     string        // matches requests whose method or body contains this text: "PATCH", `"On"`
 	For       time.Duration // duration, from the first matching request
 	Status    int           // HTTP status
 	MessageID string        // "iLO.2.37.UnableToModifyDuringSystemPOST"
@@ -183,8 +183,8 @@ func (c *RedfishConfig) validateAndSetDefaults(op string) error {
 	if c.CallTimeout <= 0 {
 		c.CallTimeout = defaultCallTimeout
 	}
-	if c.OnWire == nil {
-		c.OnWire = func(RedfishEvent) {}
+	if c.OnEvent == nil {
+		c.OnEvent = func(RedfishEvent) {}
 	}
 	if c.Serial == "" {
 		c.Serial = "SN-" + c.BMC.String()
@@ -316,8 +316,8 @@ func (s *RedfishServer) SetPassword(password lifecycle.Secret) {
 	s.cfg.Password = password
 }
 
-// TakeSessions uses up all session slots until release is called.
-func (s *RedfishServer) TakeSessions() (release func()) {
+// OccupySessionSlots uses up all session slots until release is called.
+func (s *RedfishServer) OccupySessionSlots() (release func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var taken []string

@@ -104,8 +104,8 @@ func (s *RedfishServer) reportedPowerState(state power.State) any {
 		}
 		return nil
 	}
-	if s.cfg.Personality.Lies != "" {
-		state = s.cfg.Personality.Lies
+	if s.cfg.Personality.FixedPowerState != "" {
+		state = s.cfg.Personality.FixedPowerState
 	}
 	if state == power.On {
 		return "On"

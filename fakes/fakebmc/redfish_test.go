@@ -92,8 +92,8 @@ func TestRedfishPersonalities(t *testing.T) {
 		{"PowerCycle is not offered", fakebmc.Personality{}, reset, `{"ResetType":"PowerCycle"}`, nil, 400, "On", "Disabled"},
 		{"ignores", fakebmc.Personality{IgnoresWrites: true}, reset, off, nil, 204, "On", "Disabled"},
 		{"ignores boot", fakebmc.Personality{IgnoresWrites: true}, patch, once, nil, 204, "On", "Disabled"},
-		{"lies", fakebmc.Personality{Lies: power.On}, reset, off, nil, 204, "On", "Disabled"},
-		{"late", fakebmc.Personality{Late: time.Hour}, reset, off, nil, 204, "On", "Disabled"},
+		{"lies", fakebmc.Personality{FixedPowerState: power.On}, reset, off, nil, 204, "On", "Disabled"},
+		{"late", fakebmc.Personality{WriteDelay: time.Hour}, reset, off, nil, 204, "On", "Disabled"},
 		{"501", fakebmc.Personality{NotImplemented: []string{"ForceOff"}}, reset, off, nil, 501, "On", "Disabled"},
 		{"not listed", fakebmc.Personality{ResetTypes: []string{"On"}}, reset, off, nil, 400, "On", "Disabled"},
 		{"409", fakebmc.Personality{AlreadyIs409: true}, reset, `{"ResetType":"On"}`, nil, 409, "On", "Disabled"},
@@ -195,7 +195,7 @@ func TestRedfishErrors(t *testing.T) {
 			}}
 			var seen []fakebmc.RedfishEvent
 			s := newRedfishFixture(t, m, fakebmc.Personality{}, func(c *fakebmc.RedfishConfig) {
-				c.OnWire = func(e fakebmc.RedfishEvent) { seen = append(seen, e) }
+				c.OnEvent = func(e fakebmc.RedfishEvent) { seen = append(seen, e) }
 			})
 			status, _ := s.sendRequest("POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", `{"ResetType":"On"}`)
 			require.Equal(t, want, status)
@@ -225,7 +225,7 @@ func ExampleServeRedfish() {
 	srv, err := fakebmc.ServeRedfish(fakebmc.RedfishConfig{
 		BMC: power.BMC{Name: "x3000c0s7b0"}, Backend: machine, Username: root.Username, Password: root.Password,
 		Personality: fakebmc.Personality{ResetTypes: []string{"ForceOn", "ForceOff"}},
-		OnWire:      func(e fakebmc.RedfishEvent) { fmt.Println(e) },
+		OnEvent:     func(e fakebmc.RedfishEvent) { fmt.Println(e) },
 	})
 	if err != nil {
 		fmt.Println(err)

@@ -22,9 +22,9 @@ type Packet struct {
 
 // Verdict is the decision about a packet. The zero Verdict lets the packet pass.
 type Verdict struct {
-	Drop  bool
-	Delay time.Duration
-	Again int // number of additional deliveries
+	Drop       bool
+	Delay      time.Duration
+	Duplicates int // number of additional deliveries
 }
 
 // Relay forwards UDP datagrams between clients and one BMC. The rule can drop, delay or repeat datagrams. A Relay is safe for
@@ -145,7 +145,7 @@ func (r *Relay) deliverPacket(p Packet, send func([]byte)) {
 		return
 	}
 	all := func() {
-		for range 1 + v.Again {
+		for range 1 + v.Duplicates {
 			send(p.Data)
 		}
 	}

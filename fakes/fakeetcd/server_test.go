@@ -22,7 +22,7 @@ func TestServer(t *testing.T) {
 	cluster := etcdv3.New(etcdv3.Config{Endpoints: server.Endpoints(), Timeout: 2 * time.Second})
 	members, err := cluster.Members(t.Context())
 	require.NoError(t, err)
-	require.Equal(t, 1, etcd.Tolerance(members), "%+v", members)
+	require.Equal(t, 1, etcd.FaultTolerance(members), "%+v", members)
 
 	require.NoError(t, etcd.Leave(t.Context(), cluster, members[1]))
 	joined, err := etcd.Join(t.Context(), cluster, members[1].Peer, members[1].ID)
@@ -30,7 +30,7 @@ func TestServer(t *testing.T) {
 	require.NotEqual(t, members[1].ID, joined.ID)
 
 	bmc := power.BMC{Host: world.Machine("ncn-m003").BMC()}
-	require.NoError(t, power.TurnOff(t.Context(), world.Power(), bmc, power.WithPoll(time.Millisecond, time.Millisecond)))
+	require.NoError(t, power.TurnOff(t.Context(), world.Power(), bmc, power.WithPollInterval(time.Millisecond, time.Millisecond)))
 	_, err = cluster.Members(t.Context())
 	require.Error(t, err, "one of three is left")
 }

@@ -202,8 +202,8 @@ func (s *server) postBootParams(w http.ResponseWriter, r *http.Request, p membss
 
 // runBeforeStoreHook lets other writes happen between the read and the store of a PATCH or a phone-home call.
 func (s *server) runBeforeStoreHook() {
-	if s.Race != nil {
-		s.Race()
+	if s.BeforeStore != nil {
+		s.BeforeStore()
 		return
 	}
 	runtime.Gosched()

@@ -72,7 +72,7 @@ func TestConfigurationConforms(t *testing.T) {
 			w.Hang(fakes.CFSRead.On("ncn-w001"))
 			ctx, cancel := context.WithCancel(t.Context())
 			go func() {
-				for len(w.Unfired()) > 0 {
+				for len(w.UnfiredFaults()) > 0 {
 					time.Sleep(time.Millisecond)
 				}
 				cancel()
@@ -88,7 +88,7 @@ func TestConfigurationIsAskedOnceForItsVersion(t *testing.T) {
 	var mu sync.Mutex
 	var seen []string
 	old := fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM14})
-	server := startTestServer(t, fakehttp.Config{Cluster: old, OnWire: func(e fakehttp.Event) {
+	server := startTestServer(t, fakehttp.Config{Cluster: old, OnEvent: func(e fakehttp.Event) {
 		mu.Lock()
 		defer mu.Unlock()
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Status))

@@ -55,7 +55,7 @@ func newClusterWithoutBootParams(t *testing.T) *fakes.Cluster {
 
 // bssClientFactories returns a client factory for each implementation of the boot script service. Each client acts as a separate process.
 func bssClientFactories(w *fakes.Cluster) map[string]func() bss.API {
-	h := fakehttp.New(fakehttp.Config{Cluster: w, Race: func() { time.Sleep(2 * time.Millisecond) }})
+	h := fakehttp.New(fakehttp.Config{Cluster: w, BeforeStore: func() { time.Sleep(2 * time.Millisecond) }})
 	return map[string]func() bss.API{
 		"memory": w.BSS,
 		"wire": func() bss.API {
@@ -109,7 +109,7 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 			require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOn))
 		},
 		"wire": func(t *testing.T, w *fakes.Cluster) {
-			h := fakehttp.New(fakehttp.Config{Cluster: w, Race: func() { time.Sleep(2 * time.Millisecond) }})
+			h := fakehttp.New(fakehttp.Config{Cluster: w, BeforeStore: func() { time.Sleep(2 * time.Millisecond) }})
 			time.AfterFunc(4*time.Second, func() {
 				status, text := sendRequest(h, http.MethodPost, "/phone-home", `{"hostname":"ncn-w001"}`, "X-Forwarded-For", "10.252.1.4")
 				if status != http.StatusOK {

@@ -50,7 +50,7 @@ func TestComputeConforms(t *testing.T) {
 				crustest.WLM(t, s.WLM, site)
 				require.NoError(t, s.WLM.Drain(t.Context(), site.Nodes, "test"))
 				crustest.Boot(t, s.Boot, site)
-				require.Zero(t, w.Compute().Boots(site.Nodes[2]), "it was not selected")
+				require.Zero(t, w.Compute().BootCount(site.Nodes[2]), "it was not selected")
 			})
 		})
 	}
@@ -63,17 +63,17 @@ func TestSessionOverTheWire(t *testing.T) {
 		s := crusTransportVariants(w)["wire"]
 		s.Spec = crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 2, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm"}
 		c := w.Compute()
-		c.Load(10 * time.Minute)
-		c.Break(site.Nodes[1], fakes.NotConfigured)
+		c.KeepBusy(10 * time.Minute)
+		c.SetBootFault(site.Nodes[1], fakes.NotConfigured)
 		w.LoseReply(fakes.Match{Op: fakes.BOSStart})
 		w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 3})
 		w.LoseReply(fakes.Exec.Command(slurm.Update).Times(2))
 		w.Fail(fakes.Exec.Command(slurm.Show).After(5).Times(9), lifecycle.Unavailable)
 		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
 		require.Equal(t, site.Nodes[1:2], c.Group("failed"))
-		require.Equal(t, 2, c.BootSessions())
+		require.Equal(t, 2, c.BootSessionCount())
 		for _, x := range site.Nodes {
-			require.Equal(t, 1, c.Boots(x), x)
+			require.Equal(t, 1, c.BootCount(x), x)
 		}
 	})
 }

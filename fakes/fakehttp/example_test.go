@@ -14,7 +14,7 @@ func ExampleNew() {
 	world := fakes.New(fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 	server := httptest.NewServer(fakehttp.New(fakehttp.Config{
 		Cluster: world,
-		OnWire:  func(e fakehttp.Event) { fmt.Println(e.Method, e.Path, e.Status) },
+		OnEvent: func(e fakehttp.Event) { fmt.Println(e.Method, e.Path, e.Status) },
 	}))
 	defer server.Close()
 

@@ -21,7 +21,7 @@ func gossClientFactories() map[string]func(*fakes.Cluster) ncn.Checks {
 	return map[string]func(*fakes.Cluster) ncn.Checks{
 		"face 1": func(w *fakes.Cluster) ncn.Checks { return w.Goss() },
 		"wire": func(w *fakes.Cluster) ncn.Checks {
-			return csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: handlerTransport{fakehttp.Goss(w)}}})
+			return csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: handlerTransport{fakehttp.NewGossHandler(w)}}})
 		},
 		"wire, behind one listener": func(w *fakes.Cluster) ncn.Checks {
 			return csm.NewGoss(csm.Config{
@@ -75,7 +75,7 @@ func TestGossConforms(t *testing.T) {
 					require.Error(t, err)
 				}
 
-				w.KeepTests("ncn-w001")
+				w.CacheTestResults("ncn-w001")
 				require.Empty(t, failed())
 				time.Sleep(5 * time.Second)
 				w.FailTest("ncn-w001", "disk-space")
@@ -122,8 +122,8 @@ func TestValidateConforms(t *testing.T) {
 			site := w.Site()
 			site.Checks = face(w)
 			var report *ncn.Report
-			err := ncn.Validate(t.Context(), site.Host("ncn-w001"), ncn.Validating(ncn.ValidateArgs{Seconds: 70}),
-				ncn.Reporting(func(r *ncn.Report) { report = r }))
+			err := ncn.Validate(t.Context(), site.Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Seconds: 70}),
+				ncn.WithReport(func(r *ncn.Report) { report = r }))
 			require.ErrorIs(t, err, lifecycle.Timeout)
 			require.Equal(t, 3, report.Suites[0].Asked)
 			reports = append(reports, report)
@@ -136,7 +136,7 @@ func TestValidateConforms(t *testing.T) {
 // The server answers like goss: 200 and 503 with JSON, 404 in text, for every method.
 func TestGossOnTheWire(t *testing.T) {
 	w := fakes.New(fakes.Layout{Workers: 1})
-	server := httptest.NewServer(fakehttp.Goss(w))
+	server := httptest.NewServer(fakehttp.NewGossHandler(w))
 	defer server.Close()
 	ask := func(method, path string) (int, string) {
 		req, err := http.NewRequestWithContext(t.Context(), method, server.URL+path, nil)

@@ -213,7 +213,7 @@ func TestSecretsAnswers(t *testing.T) {
 	w.SetBMCCredential("ncn-w002", lifecycle.Credential{})
 	var wire []string
 	h := fakehttp.New(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: lifecycle.NewSecret("j-w-t"),
-		OnWire: func(e fakehttp.Event) { wire = append(wire, e.Path+" "+e.Body) }})
+		OnEvent: func(e fakehttp.Event) { wire = append(wire, e.Path+" "+e.Body) }})
 	for query, want := range map[string]string{
 		"targets=x3000c0s1b0&type=NodeBMC": `200 {"Targets":[{"Xname":"x3000c0s1b0","Username":"root","Password":"initial0","StatusCode":200,"StatusMsg":"OK"}]}` + "\n",
 		"targets=x3000c0s2b0,x3000c0s3b0":  `200 {"Targets":[{"Xname":"x3000c0s2b0","Username":"\u003cempty\u003e","Password":"\u003cempty\u003e","StatusCode":404,"StatusMsg":"Not Found"}]}` + "\n",

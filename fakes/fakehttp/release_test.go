@@ -32,7 +32,7 @@ func TestHealthChecksOfCSM12(t *testing.T) {
 		fakes.CSM12: {"8994", "9001", "9000"}, fakes.CSM14: {"8997", "8997", "8997"},
 	} {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 1, Release: release})
-		servers := &portRecorder{Handler: fakehttp.Goss(w)}
+		servers := &portRecorder{Handler: fakehttp.NewGossHandler(w)}
 		checks := csm.NewGoss(csm.Config{HTTP: &http.Client{Transport: servers}})
 		nodes, err := w.Nodes(t.Context())
 		require.NoError(t, err)

@@ -36,7 +36,7 @@ type Config struct {
 	// Advertise is the cloud-init address in boot scripts; empty means http://10.92.100.81:8888.
 	Advertise string
 	// BeforeStore is called in every PATCH and phone-home request between its read and its write, without any lock held, so that a test can cause a lost update. Nil yields the processor. BeforeStore must be safe for concurrent use.
-	Race func()
+	BeforeStore func()
 
 	// SLS is the hardware in SLS, in the form of its JSON answers; nil means the cluster's own nodes.
 	SLS []byte
@@ -56,7 +56,7 @@ type Config struct {
 	VaultJWT  lifecycle.Secret
 
 	// OnEvent is called after each answer. OnEvent must be safe for concurrent use.
-	OnWire func(Event)
+	OnEvent func(Event)
 }
 
 // S3 is the object store in the URLs of boot scripts.
@@ -115,7 +115,7 @@ type server struct {
 	mu          sync.Mutex
 	tokens      map[string]time.Time // expiry time by token
 	vaultTokens map[string]time.Time // expiry time by token
-	sls         []fakes.Hardware
+	sls         []fakes.SLSHardware
 	slsErr      error
 	slsSet      bool
 }
@@ -134,9 +134,9 @@ func (s *server) withEventReporting(next http.Handler) http.Handler {
 		r.Body = io.NopCloser(bytes.NewReader(body))
 		answer := &statusWriter{ResponseWriter: w}
 		next.ServeHTTP(answer, r)
-		if s.OnWire != nil {
+		if s.OnEvent != nil {
 			event.Status, event.Body = answer.status, redactBody(r.Header.Get("Content-Type"), body)
-			s.OnWire(event)
+			s.OnEvent(event)
 		}
 	})
 }

@@ -50,7 +50,7 @@ func sendRequest(h http.Handler, method, path, body string, header ...string) (s
 func TestLostUpdates(t *testing.T) {
 	const writers = 200
 	meet := make(chan struct{})
-	server := startTestServer(t, fakehttp.Config{Bare: true, Race: func() { // two have read before either stores
+	server := startTestServer(t, fakehttp.Config{Bare: true, BeforeStore: func() { // two have read before either stores
 		select {
 		case meet <- struct{}{}:
 		case <-meet:
@@ -197,7 +197,7 @@ func TestFaultsOnTheWire(t *testing.T) {
 	status, err = do(http.MethodGet, "/apis/sls/v1/search/hardware?extra_properties.Role=Management", "")
 	require.NoError(t, err)
 	require.Equal(t, 403, status)
-	require.Empty(t, c.Unfired())
+	require.Empty(t, c.UnfiredFaults())
 
 	var details []string
 	for _, call := range c.Calls() {
@@ -211,7 +211,7 @@ func TestOnWire(t *testing.T) {
 	var events []fakehttp.Event
 	h := fakehttp.New(fakehttp.Config{
 		Cluster: fakes.New(fakes.Layout{Workers: 1}), ClientSecret: lifecycle.NewSecret("s3cr3t"),
-		OnWire: func(e fakehttp.Event) { mu.Lock(); defer mu.Unlock(); events = append(events, e) },
+		OnEvent: func(e fakehttp.Event) { mu.Lock(); defer mu.Unlock(); events = append(events, e) },
 	})
 	const formType = "application/x-www-form-urlencoded"
 	sendRequest(h, "PATCH", "/apis/bss"+bootParametersPath, `{"hosts":["x3000c0s1b0n0"], "params":"a=b"}`)
@@ -364,7 +364,7 @@ func FuzzBootParameters(f *testing.F) {
 		for _, openCHAMI := range []bool{false, true} {
 			h := fakehttp.New(fakehttp.Config{
 				Cluster: fakes.New(fakes.Layout{Workers: 1}), Bare: true, OpenCHAMI: openCHAMI, S3: &fakehttp.S3{Endpoint: "http://s3"},
-				OnWire: func(fakehttp.Event) {},
+				OnEvent: func(fakehttp.Event) {},
 			})
 			switch status, text := sendRequest(h, method, bootParametersPath, body); status {
 			case 200, 201:

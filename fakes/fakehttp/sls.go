@@ -20,7 +20,7 @@ func (s *server) routeSLS(mux *http.ServeMux) {
 	})
 	mux.HandleFunc("GET /v1/search/hardware", s.searchHardware)
 	mux.HandleFunc("GET /v1/hardware", func(w http.ResponseWriter, r *http.Request) {
-		s.withHardware(w, r, func(all []fakes.Hardware) { writeSLSResponse(w, all) })
+		s.withHardware(w, r, func(all []fakes.SLSHardware) { writeSLSResponse(w, all) })
 	})
 	mux.HandleFunc("GET /v1/hardware/{xname}", s.getHardware)
 	mux.HandleFunc("POST /v1/hardware", s.postHardware)
@@ -40,7 +40,7 @@ func writeSLSResponse(w http.ResponseWriter, v any) {
 
 // withHardware calls f with the hardware in SLS: the loaded hardware in its original order, or else the cluster's nodes sorted
 // by xname.
-func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]fakes.Hardware)) {
+func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]fakes.SLSHardware)) {
 	nodes, err := s.Cluster.Nodes(r.Context())
 	if err != nil {
 		writeInjectedFault(w, err)
@@ -53,7 +53,7 @@ func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]f
 		if s.SLS == nil {
 			now := time.Now()
 			for _, n := range nodes {
-				s.sls = append(s.sls, withLastUpdated(s.Cluster.HardwareOf(n), now))
+				s.sls = append(s.sls, withLastUpdated(s.Cluster.SLSHardwareOf(n), now))
 			}
 			sortHardware(s.sls)
 		}
@@ -67,22 +67,22 @@ func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]f
 	f(all)
 }
 
-func parseSLS(text []byte) ([]fakes.Hardware, error) {
+func parseSLS(text []byte) ([]fakes.SLSHardware, error) {
 	if text == nil {
 		return nil, nil
 	}
-	var all []fakes.Hardware
+	var all []fakes.SLSHardware
 	err := json.Unmarshal(text, &all)
 	return all, err
 }
 
-func withLastUpdated(h fakes.Hardware, now time.Time) fakes.Hardware {
+func withLastUpdated(h fakes.SLSHardware, now time.Time) fakes.SLSHardware {
 	h.LastUpdated, h.LastUpdatedTime = now.Unix(), now.UTC().Round(time.Microsecond).String()
 	return h
 }
 
-func sortHardware(all []fakes.Hardware) {
-	slices.SortFunc(all, func(a, b fakes.Hardware) int { return strings.Compare(a.XName, b.XName) })
+func sortHardware(all []fakes.SLSHardware) {
+	slices.SortFunc(all, func(a, b fakes.SLSHardware) int { return strings.Compare(a.XName, b.XName) })
 }
 
 // searchHardware compares properties as text, so properties that are lists never match (hms-sls, SearchGenericHardware).
@@ -103,8 +103,8 @@ func (s *server) searchHardware(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, http.StatusBadRequest, "no conditions/properties with which to search")
 		return
 	}
-	s.withHardware(w, r, func(all []fakes.Hardware) {
-		var found []fakes.Hardware
+	s.withHardware(w, r, func(all []fakes.SLSHardware) {
+		var found []fakes.SLSHardware
 		for _, h := range all {
 			if hardwareMatches(h, wanted) {
 				found = append(found, h)
@@ -114,7 +114,7 @@ func (s *server) searchHardware(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-func hardwareMatches(h fakes.Hardware, wanted map[string]string) bool {
+func hardwareMatches(h fakes.SLSHardware, wanted map[string]string) bool {
 	for key, want := range wanted {
 		got := map[string]string{"xname": h.XName, "parent": h.Parent, "type": h.Type, "class": h.Class}[key]
 		if property, ok := strings.CutPrefix(key, "extra_properties."); ok {
@@ -143,8 +143,8 @@ func (s *server) getHardware(w http.ResponseWriter, r *http.Request) {
 		writeProblem(w, http.StatusBadRequest, "invalid xname")
 		return
 	}
-	s.withHardware(w, r, func(all []fakes.Hardware) {
-		i := slices.IndexFunc(all, func(h fakes.Hardware) bool { return h.XName == xname })
+	s.withHardware(w, r, func(all []fakes.SLSHardware) {
+		i := slices.IndexFunc(all, func(h fakes.SLSHardware) bool { return h.XName == xname })
 		if i < 0 {
 			writeProblem(w, http.StatusNotFound, "no such component not in DB")
 			return
@@ -156,7 +156,7 @@ func (s *server) getHardware(w http.ResponseWriter, r *http.Request) {
 
 // postHardware inserts a node.
 func (s *server) postHardware(w http.ResponseWriter, r *http.Request) {
-	var h fakes.Hardware
+	var h fakes.SLSHardware
 	switch err := json.NewDecoder(r.Body).Decode(&h); {
 	case err != nil:
 		writeProblem(w, http.StatusBadRequest, "error decoding JSON")
@@ -175,10 +175,10 @@ func (s *server) postHardware(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	h.Parent, h.Type, h.TypeString = h.XName[:strings.LastIndexByte(h.XName, 'n')], "comptype_node", "Node"
-	s.withHardware(w, r, func([]fakes.Hardware) {
+	s.withHardware(w, r, func([]fakes.SLSHardware) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if slices.ContainsFunc(s.sls, func(old fakes.Hardware) bool { return old.XName == h.XName }) {
+		if slices.ContainsFunc(s.sls, func(old fakes.SLSHardware) bool { return old.XName == h.XName }) {
 			writeProblem(w, http.StatusConflict, "object already exists")
 			return
 		}

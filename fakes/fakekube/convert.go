@@ -152,7 +152,7 @@ func toPod(p kube.Pod) *corev1.Pod {
 
 // restartPolicy returns Never for finished pods and those of Jobs, and Always for others.
 func restartPolicy(p kube.Pod) corev1.RestartPolicy {
-	if owner := p.ControlledBy(); p.Finished() || owner != nil && owner.Kind == "Job" {
+	if owner := p.ControlledBy(); p.IsFinished() || owner != nil && owner.Kind == "Job" {
 		return corev1.RestartPolicyNever
 	}
 	return corev1.RestartPolicyAlways

@@ -20,7 +20,7 @@ func ExampleNew() {
 	api := fakekube.New(fakekube.Config{
 		Cluster: world,
 		Token:   token,
-		OnWire:  func(e fakekube.Event) { fmt.Println(e.Verb, e.Resource, e.Status) },
+		OnEvent: func(e fakekube.Event) { fmt.Println(e.Verb, e.Resource, e.Status) },
 	})
 	server := httptest.NewTLSServer(api)
 	defer server.Close()

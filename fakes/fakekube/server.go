@@ -37,7 +37,7 @@ type Config struct {
 	NoWatchList bool
 
 	// OnEvent is called after the answer to a request, or at the start of a watch. OnEvent must be safe for concurrent use.
-	OnWire func(Event)
+	OnEvent func(Event)
 }
 
 // Event is a received request.
@@ -96,8 +96,8 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // reportEvent calls OnEvent for the request.
 func (h *Handler) reportEvent(q *request) {
 	q.reported = true
-	if h.cfg.OnWire != nil {
-		h.cfg.OnWire(q.event)
+	if h.cfg.OnEvent != nil {
+		h.cfg.OnEvent(q.event)
 	}
 }
 

@@ -44,8 +44,8 @@ func newTestCluster(t *testing.T) *fakes.Cluster {
 	t.Helper()
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	k := w.Kubernetes()
-	k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 4, Grace: time.Second, Takes: time.Millisecond})
-	k.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3, Grace: time.Second, Takes: time.Millisecond,
+	k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 4, Grace: time.Second, StopTime: time.Millisecond})
+	k.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3, Grace: time.Second, StopTime: time.Millisecond,
 		On: []string{"ncn-w001", "ncn-w002", "ncn-w003"}})
 	return w
 }
@@ -363,7 +363,7 @@ func TestWatch(t *testing.T) {
 func TestWatchGone(t *testing.T) {
 	w := newTestCluster(t)
 	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
-	w.Kubernetes().Forget()
+	w.Kubernetes().Compact()
 	watching, err := clients.CoreV1().Pods("").Watch(contextWithTimeout(t), metav1.ListOptions{ResourceVersion: "1"})
 	require.NoError(t, err)
 	defer watching.Stop()
@@ -379,7 +379,7 @@ func TestInformer(t *testing.T) {
 			w := newTestCluster(t)
 			var mu sync.Mutex
 			asked := map[string]int{}
-			clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w, NoWatchList: plain, OnWire: func(e fakekube.Event) {
+			clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w, NoWatchList: plain, OnEvent: func(e fakekube.Event) {
 				mu.Lock()
 				defer mu.Unlock()
 				asked[e.Verb]++
@@ -651,7 +651,7 @@ func TestLatency(t *testing.T) {
 // OnEvent receives every request, with its verb and resource.
 func TestOnWire(t *testing.T) {
 	var seen []string
-	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t), OnWire: func(e fakekube.Event) {
+	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t), OnEvent: func(e fakekube.Event) {
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Verb, " ", e.Resource, " ", e.Status, " ", e.Body))
 	}})
 	sendRequest(h, "GET", "/api/v1/pods?limit=1", "")

@@ -32,7 +32,7 @@ func runLsblk(c *invocation) int {
 			return c.failWithMessage(32, "%s: not a block device", device)
 		}
 	}
-	for _, d := range c.sh.m.List(device) {
+	for _, d := range c.sh.m.ListDevices(device) {
 		switch args[1] {
 		case "NAME":
 			name := d.Name
@@ -150,7 +150,7 @@ func runWipefs(c *invocation) int {
 	device := c.args[1]
 	switch c.args[0] {
 	case "--all":
-		signature := c.sh.m.Probe(device)
+		signature := c.sh.m.ProbeSignature(device)
 		if err := c.sh.m.Wipefs(device); err != nil {
 			return c.failWithError(1, err)
 		}
@@ -163,7 +163,7 @@ func runWipefs(c *invocation) int {
 		if c.sh.m.Device(device) == nil {
 			return c.failWithMessage(1, "error: %s: probing initialization failed: No such file or directory", device)
 		}
-		if signature := c.sh.m.Probe(device); signature != "" {
+		if signature := c.sh.m.ProbeSignature(device); signature != "" {
 			at, _ := signatureMagic(signature)
 			name := device[strings.LastIndexByte(device, '/')+1:]
 			c.printf("%-*s %-6s %-*s UUID LABEL\n", len(name), "DEVICE", "OFFSET", len(signature), "TYPE")
@@ -200,7 +200,7 @@ func runSgdisk(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "--zap-all" || strings.HasPrefix(c.args[1], "-") {
 		return c.failUnsupportedArgs()
 	}
-	fresh := c.sh.m.Probe(c.args[1]) != "gpt"
+	fresh := c.sh.m.ProbeSignature(c.args[1]) != "gpt"
 	if err := c.sh.m.ZapAll(c.args[1]); err != nil {
 		return c.failWithError(2, err)
 	}
@@ -256,13 +256,13 @@ func runMount(c *invocation) int {
 // runVgchange simulates `vgchange --activate n|y GROUP`.
 func runVgchange(c *invocation) int {
 	if len(c.args) == 3 && c.argsStartWith("--activate", "y") {
-		c.sh.m.Activate(c.args[2])
+		c.sh.m.ActivateVolumeGroup(c.args[2])
 		return 0
 	}
 	if len(c.args) != 3 || !c.argsStartWith("--activate", "n") || strings.HasPrefix(c.args[2], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.Deactivate(c.args[2]); err != nil {
+	if err := c.sh.m.DeactivateVolumeGroup(c.args[2]); err != nil {
 		return c.failWithError(5, err)
 	}
 	c.printf("  0 logical volume(s) in volume group \"%s\" now active\n", c.args[2])
@@ -274,7 +274,7 @@ func runVgremove(c *invocation) int {
 	if len(c.args) != 3 || !c.argsStartWith("--force", "--yes") || strings.HasPrefix(c.args[2], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.RemoveGroup(c.args[2]); err != nil {
+	if err := c.sh.m.RemoveVolumeGroup(c.args[2]); err != nil {
 		return c.failWithError(5, err)
 	}
 	c.printf("  Volume group \"%s\" successfully removed\n", c.args[2])
@@ -330,7 +330,7 @@ func runCeph(c *invocation) int {
 	if len(c.args) == 0 {
 		return c.failUnsupportedArgs()
 	}
-	out, errs, status := c.sh.s.cfg.Cluster.Ceph(c.args...)
+	out, errs, status := c.sh.s.cfg.Cluster.RunCeph(c.args...)
 	c.printf("%s", out)
 	_, _ = io.WriteString(c.err, errs)
 	return status

@@ -140,7 +140,7 @@ func (c *invocation) updateFile(name string, do func(*fakes.File)) int {
 	f, err := c.sh.m.Lstat(c.absPath(name))
 	if err == nil {
 		do(&f)
-		err = c.sh.m.Put(c.absPath(name), f)
+		err = c.sh.m.PutFile(c.absPath(name), f)
 	}
 	if err != nil {
 		return c.failWithMessage(1, "cannot access '%s': %s", name, errnoText(err))

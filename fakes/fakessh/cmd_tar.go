@@ -142,7 +142,7 @@ func (c *invocation) extractTarMember(r io.Reader, h *tar.Header, status *int) e
 		*status = c.failWithMessage(64, "%s: fakessh does not imitate members of type %q", h.Name, h.Typeflag)
 		return nil
 	}
-	if err := c.sh.m.Put(name, f); err != nil {
+	if err := c.sh.m.PutFile(name, f); err != nil {
 		*status = c.failWithMessage(2, "%s: Cannot open: %s", h.Name, errnoText(err))
 	}
 	return nil

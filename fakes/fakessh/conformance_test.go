@@ -57,7 +57,7 @@ func TestReadersAgree(t *testing.T) {
 	require.NoError(t, m.WriteFile("/root/.ssh/$(reboot)", fakes.File{Data: []byte("y\n"), Mode: 0o600}))
 	require.NoError(t, m.WriteFile("/root/.ssh/link", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "id_rsa"}))
 	require.NoError(t, m.Mkdir("/root/empty", 0o711))
-	m.Disks(func(disks []*fakes.Device) []*fakes.Device {
+	m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 		return append(disks, &fakes.Device{Name: "/dev/nvme0n1", Type: "disk", Size: 1 << 40, Tran: "nvme", Model: "with <html> & \"quotes\"", ReadOnly: true})
 	})
 	tests := []struct {
@@ -112,7 +112,7 @@ func TestRestoreAgrees(t *testing.T) {
 	}{{"ncn-w001", l.world.Exec()}, {"ncn-w002", l.exec}} {
 		t.Run(face.node, func(t *testing.T) {
 			m, site := l.world.Machine(face.node), l.world.Site()
-			put := func(name string, f fakes.File) { require.NoError(t, m.Put(name, f)) }
+			put := func(name string, f fakes.File) { require.NoError(t, m.PutFile(name, f)) }
 			put("/root/.ssh/big", fakes.File{Data: bytes.Repeat([]byte("0123456789abcdef"), 1<<14), Mode: 0o600, UID: 3})
 			put("/root/.ssh/link", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "id_rsa"})
 			put("/root/.ssh/sub", fakes.File{Mode: fs.ModeDir | fs.ModeSetgid | 0o750, UID: 5, GID: 6})
@@ -315,7 +315,7 @@ func TestWipesAgree(t *testing.T) {
 			require.Empty(t, cmp.Diff(native, wire))
 			// The world is in the same state, whoever did it.
 			require.Empty(t, cmp.Diff(string(n.world.Machine("ncn-w001").LsblkJSON()), string(w.world.Machine("ncn-w001").LsblkJSON())))
-			require.Equal(t, n.world.Machine("ncn-w001").Probe("/dev/sdc"), w.world.Machine("ncn-w001").Probe("/dev/sdc"))
+			require.Equal(t, n.world.Machine("ncn-w001").ProbeSignature("/dev/sdc"), w.world.Machine("ncn-w001").ProbeSignature("/dev/sdc"))
 		})
 	}
 }
@@ -345,12 +345,12 @@ func (k addressedInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error)
 func TestMasterScripts(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Masters: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := l.world.Site()
-	site.Exec, site.Inventory, site.Poll, site.Settle = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
-	l.world.Machine("ncn-m001").Disks(func(disks []*fakes.Device) []*fakes.Device {
+	site.Exec, site.Inventory, site.PollInterval, site.Settle = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
+	l.world.Machine("ncn-m001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 		return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata"})
 	})
 	keys := fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}
-	require.NoError(t, l.world.Machine("ncn-m001").Put("/etc/cray/kubernetes/encryption/current.yaml", keys))
+	require.NoError(t, l.world.Machine("ncn-m001").PutFile("/etc/cray/kubernetes/encryption/current.yaml", keys))
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-m001"), ncn.Master))
 	require.True(t, l.world.Machine("ncn-m001").ReadsSecrets())
 	require.Zero(t, l.world.Machine("ncn-m001").Device("/dev/sdd").Size)
@@ -385,12 +385,12 @@ func TestStorageScripts(t *testing.T) {
 	}
 	l := newSSHFixture(t, fakes.Layout{Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := l.world.Site()
-	site.Exec, site.Inventory, site.Poll, site.Settle = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
+	site.Exec, site.Inventory, site.PollInterval, site.Settle = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
 	m := l.world.Machine("ncn-s001")
-	before := m.Probe("/dev/sdg")
+	before := m.ProbeSignature("/dev/sdg")
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/ceph", "0.1.110")))
 	require.Equal(t, 2, m.Generation())
-	require.Equal(t, before, m.Probe("/dev/sdg"))
+	require.Equal(t, before, m.ProbeSignature("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
 		out, err := l.world.Exec().Run(t.Context(), l.lookupNode(t, m.Name()), lifecycle.Command{
 			Name: "ncn.offers", Script: ncn.Scripts()["ncn.offers"], Args: []string{what}, HostKeys: []string{m.AuthorizedKey()},
@@ -401,7 +401,7 @@ func TestStorageScripts(t *testing.T) {
 	knownHosts, err := l.world.Machine("ncn-m001").ReadFile("/root/.ssh/known_hosts")
 	require.NoError(t, err)
 	require.Equal(t, "ncn-s001 "+m.AuthorizedKey()+"\n", string(knownHosts))
-	health, _, _ := l.world.Ceph("health")
+	health, _, _ := l.world.RunCeph("health")
 	require.Equal(t, "HEALTH_OK\n", health)
 	require.NoError(t, ncn.PostUpgrade(contextWithTimeout(t), site.Host("ncn-m001")))
 }

@@ -26,7 +26,7 @@ type conn struct {
 func (s *Server) serveConn(node string, raw net.Conn) {
 	defer func() { _ = raw.Close() }()
 	remote := raw.RemoteAddr().String()
-	m := s.cfg.Cluster.Reached(node)
+	m := s.cfg.Cluster.MachineAtAddress(node)
 	if m == nil {
 		return
 	}

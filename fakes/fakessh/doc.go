@@ -33,7 +33,7 @@
 //   - Users: everybody is root, and permissions are recorded but not checked.
 //   - SSH: no terminals, subsystems, forwarding, agent or environment; exec requests only.
 //   - Memory, load and time: commands use none, except sleep; see [Config.Sleep].
-//   - [fakes.Cluster.Late] and [fakes.Cluster.Stale] for commands.
+//   - [fakes.Cluster.DelayEffect] and [fakes.Cluster.ServeStale] for commands.
 //
 // See also: [Serve] and [Config]; package ncn/sshrun for a client.
 package fakessh

@@ -22,7 +22,7 @@ func TestFeatureScriptsAgree(t *testing.T) {
 		{"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/prereqs.done", ""},
 		{"ncn-m001", "/etc/cray/upgrade/csm/csm-1.6.0/ncn-m001/state.bak", "[2024-10-24 10:00:00] CSM_SERVICE_UPGRADE\n"},
 	} {
-		require.NoError(t, l.world.Machine(f.node).Put(f.name, fakes.File{Data: []byte(f.text), Mode: 0o755}))
+		require.NoError(t, l.world.Machine(f.node).PutFile(f.name, fakes.File{Data: []byte(f.text), Mode: 0o755}))
 	}
 	for _, c := range []struct {
 		node, script string

@@ -26,7 +26,7 @@ func (l *sshFixture) runNCNScript(t *testing.T, r lifecycle.Runner, node, name s
 func TestValidateAgrees(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	const password = `it's "$HOME"; reboot`
-	l.world.WantSwitchPassword(lifecycle.NewSecret(password))
+	l.world.RequireSwitchPassword(lifecycle.NewSecret(password))
 	for _, node := range []string{"ncn-w001", "ncn-w002"} {
 		l.world.FailTest(node, "static-routes")
 	}

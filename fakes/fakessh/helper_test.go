@@ -81,7 +81,7 @@ func newSSHFixture(t *testing.T, layout fakes.Layout) *sshFixture {
 		Cluster:        l.world,
 		AuthorizedKeys: []ssh.PublicKey{us.PublicKey()},
 		Names:          names,
-		OnWire: func(e fakessh.Event) {
+		OnEvent: func(e fakessh.Event) {
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			l.events = append(l.events, e)

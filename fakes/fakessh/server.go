@@ -24,7 +24,7 @@ type Config struct {
 	// not change the execution of commands.
 	Names map[string]string
 	// OnEvent is called for each event, one at a time, and may be nil. OnEvent must not call the Server.
-	OnWire func(Event)
+	OnEvent func(Event)
 	// Sleep implements the command sleep. By default, sleep takes at most 5 ms.
 	Sleep func(ctx context.Context, d time.Duration)
 	// MaxSessions is the maximum number of sessions per connection; 0 means 10, as in OpenSSH.
@@ -41,7 +41,7 @@ type Server struct {
 	addrs map[string]string
 	procs *processTable
 
-	wire sync.Mutex // held while OnWire is called
+	wire sync.Mutex // held while OnEvent is called
 
 	mu        sync.Mutex
 	closed    bool
@@ -146,13 +146,13 @@ func (s *Server) acceptConnections(node string, l net.Listener) {
 }
 
 func (s *Server) reportEvent(e Event) {
-	if s.cfg.OnWire == nil {
+	if s.cfg.OnEvent == nil {
 		return
 	}
 	s.wire.Lock()
 	defer s.wire.Unlock()
 	e.Time = time.Now()
-	s.cfg.OnWire(e)
+	s.cfg.OnEvent(e)
 }
 
 // handleGetBOSSession has a context that ends when the machine goes down.

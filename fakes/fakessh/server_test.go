@@ -88,7 +88,7 @@ func TestFaults(t *testing.T) {
 		"ignored":         {func(w *fakes.Cluster) { w.Ignore(on) }, "", false, ""},
 		"slow":            {func(w *fakes.Cluster) { w.Slow(on, 20*time.Millisecond) }, "", true, "out\n"},
 		"crash":           {func(w *fakes.Cluster) { w.Crash(on) }, lifecycle.Unknown, true, "out\n"},
-		"late is refused": {func(w *fakes.Cluster) { w.Late(on, time.Millisecond) }, lifecycle.Internal, false, ""},
+		"late is refused": {func(w *fakes.Cluster) { w.DelayEffect(on, time.Millisecond) }, lifecycle.Internal, false, ""},
 		"another host":    {func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.On("ncn-w002")) }, "", true, "out\n"},
 	}
 	for name, tt := range tests {
@@ -100,7 +100,7 @@ func TestFaults(t *testing.T) {
 			require.Equal(t, tt.effect, effect(l))
 			require.Equal(t, tt.stdout, string(res.Stdout))
 			if name != "another host" {
-				require.Empty(t, l.world.Unfired())
+				require.Empty(t, l.world.UnfiredFaults())
 			}
 		})
 	}
@@ -111,7 +111,7 @@ func TestAHangingCommandEndsWithItsCaller(t *testing.T) {
 	l.world.Hang(fakes.Exec.On("ncn-w001"))
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
-		for len(l.world.Unfired()) > 0 {
+		for len(l.world.UnfiredFaults()) > 0 {
 			time.Sleep(time.Millisecond)
 		}
 		cancel()
@@ -215,7 +215,7 @@ func newClient(t *testing.T, l *sshFixture) *sshrun.Runner {
 // When an address is reused, the other machine answers, with its own host key and name.
 func TestARouteLeadsToTheOtherMachine(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
-	l.world.Route("ncn-w001", "ncn-w002")
+	l.world.Misroute("ncn-w001", "ncn-w002")
 	_, err := l.runScript(t, "hostname")
 	require.ErrorIs(t, err, lifecycle.Denied)
 	res, err := l.exec.Run(contextWithTimeout(t), l.lookupNode(t, "ncn-w001"), lifecycle.Command{Name: "x", Script: "hostname",

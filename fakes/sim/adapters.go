@@ -162,11 +162,11 @@ func (j gatedJournal) Records(ctx context.Context, run string) (records []lifecy
 	return records, err
 }
 
-func (j gatedJournal) Holds(ctx context.Context, lease lifecycle.Lease) error {
-	return j.callWhenReleased(ctx, "holds", "", lease.Run, "", "", func() error { return j.p.mem.Holds(ctx, lease) })
+func (j gatedJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
+	return j.callWhenReleased(ctx, "holds", "", lease.Run, "", "", func() error { return j.p.mem.CheckLease(ctx, lease) })
 }
 
-func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.Head, err error) {
+func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.RunSummary, err error) {
 	err = j.callWhenReleased(ctx, "find", q.Target, "", q.Kind, "", func() error {
 		heads, err = j.p.mem.Find(ctx, q)
 		return err
@@ -174,7 +174,7 @@ func (j gatedJournal) Find(ctx context.Context, q lifecycle.Query) (heads []life
 	return heads, err
 }
 
-func (j gatedJournal) Remove(ctx context.Context, h lifecycle.Head) error {
+func (j gatedJournal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	return j.callWhenReleased(ctx, "remove", h.Target, h.Run, "", "", func() error { return j.p.mem.Remove(ctx, h) })
 }
 

@@ -18,7 +18,7 @@ func (s *simulator) collectViolations() {
 }
 
 func (s *simulator) addViolation(invariant, format string, args ...any) {
-	b := fakes.Breach{Invariant: invariant, Detail: fmt.Sprintf(format, args...)}
+	b := fakes.Violation{Invariant: invariant, Detail: fmt.Sprintf(format, args...)}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if slices.Contains(s.violations, b) {
@@ -43,18 +43,18 @@ func (s *simulator) checkFinalState() {
 			s.addViolation("I12", "the journal of run %s cannot be read: %v", id, err)
 			continue
 		}
-		s.ends = append(s.ends, End{id, status.Target, status.State, status.Message})
+		s.ends = append(s.ends, RunResult{id, status.Target, status.State, status.Message})
 		if step := s.findStepAfterFinally(ctx, id); step != "" {
 			s.addViolation("I12", "run %s of %s began step %s after its Finally steps had begun", id, status.Target, step)
 		}
 		switch {
 		case strings.Contains(strings.ReplaceAll(status.Message, "panicked: "+injectedPanic, ""), "panicked: "):
 			s.addViolation("panic", "run %s of %s ended %s: %s", id, status.Target, status.State, status.Message)
-		case status.State == lifecycle.Open:
+		case status.State == lifecycle.StateOpen:
 			s.addViolation("I12", "run %s of %s is still open, and no controller drives it: %s", id, status.Target, s.describeStall(id))
-		case status.State != lifecycle.Done && status.Message == "":
+		case status.State != lifecycle.StateDone && status.Message == "":
 			s.addViolation("I11", "run %s of %s ended %s without a message", id, status.Target, status.State)
-		case status.State == lifecycle.Done:
+		case status.State == lifecycle.StateDone:
 			done[status.Target] = true
 		}
 	}
@@ -88,7 +88,7 @@ func (s *simulator) checkDoneDespiteRestarts(done map[string]bool) {
 		return
 	}
 	for _, e := range s.ends {
-		if e.State != lifecycle.Done && (alone || !done[e.Target]) {
+		if e.State != lifecycle.StateDone && (alone || !done[e.Target]) {
 			s.addViolation("I12", "run %s of %s ended %s (%s), although the only faults were stopped controllers", e.Run, e.Target, e.State, e.Message)
 		}
 	}

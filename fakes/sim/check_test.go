@@ -50,8 +50,8 @@ func TestFindsSilentWait(t *testing.T) {
 			})
 		}}),
 	})
-	require.True(t, r.Broken("I11"), "%v", r.Breaches)
-	require.Contains(t, r.Story(), "the cows to come home: none is in sight")
+	require.True(t, r.Violated("I11"), "%v", r.Violations)
+	require.Contains(t, r.Report(), "the cows to come home: none is in sight")
 }
 
 // A panic is reported as a violation with its seed, and does not abort the test.
@@ -62,7 +62,7 @@ func TestFindsPanic(t *testing.T) {
 			return errors.New(strings.Repeat("x", -1))
 		}}),
 	})
-	require.True(t, r.Broken("panic"), "%v", r.Breaches)
+	require.True(t, r.Violated("panic"), "%v", r.Violations)
 }
 
 // A step that leaves a node armed after an error is found, and Shrink reduces the faults to the one that matters.
@@ -88,12 +88,12 @@ func TestShrink(t *testing.T) {
 	}
 	for cfg.Seed = 1; cfg.Seed < 200; cfg.Seed++ {
 		r := sim.Run(t, cfg)
-		if !r.Broken("I7") || len(r.Faults) < 3 {
+		if !r.Violated("I7") || len(r.Faults) < 3 {
 			continue
 		}
 		small := sim.Shrink(t, r)
-		require.True(t, small.Broken("I7"))
-		require.Len(t, small.Faults, 1, "%s", small.Story())
+		require.True(t, small.Violated("I7"))
+		require.Len(t, small.Faults, 1, "%s", small.Report())
 		require.Equal(t, sim.Refuse, small.Faults[0].Kind)
 		again := sim.Run(t, small.Config)
 		require.Equal(t, small.Hash, again.Hash, "what is printed can be replayed")

@@ -36,9 +36,9 @@ type simulator struct {
 	ready          []*blockedCall
 	source         *rand.PCG
 
-	violations     []fakes.Breach // guarded by mu
+	violations     []fakes.Violation // guarded by mu
 	firstViolation int
-	ends           []End
+	ends           []RunResult
 	workErr        error
 	elapsed        time.Duration
 

@@ -16,40 +16,40 @@ type Kind string
 
 // The kinds of faults. A call is a call to the cluster, unless the journal is mentioned.
 const (
-	Crash       Kind = "crash"        // the controller is killed before a call, or before a write to the journal
-	CrashAfter  Kind = "crash-after"  // the controller is killed after the effect of a call, or of a write to the journal
-	Pause       Kind = "pause"        // the controller is paused for longer than its lease, and then continues
-	Rival       Kind = "rival"        // a second controller is started
-	JournalFull Kind = "journal-full" // the journal refuses the controller's writes for a while
-	JournalLost Kind = "journal-lost" // a record is written, but the reply is lost
-	ClockStep   Kind = "clock-step"   // the controller's wall clock jumps forward or back by up to an hour
+	Crash            Kind = "crash"        // the controller is killed before a call, or before a write to the journal
+	CrashAfter       Kind = "crash-after"  // the controller is killed after the effect of a call, or of a write to the journal
+	Pause            Kind = "pause"        // the controller is paused for longer than its lease, and then continues
+	SecondController Kind = "rival"        // a second controller is started
+	JournalFull      Kind = "journal-full" // the journal refuses the controller's writes for a while
+	JournalLost      Kind = "journal-lost" // a record is written, but the reply is lost
+	ClockStep        Kind = "clock-step"   // the controller's wall clock jumps forward or back by up to an hour
 
-	Refuse     Kind = "refuse"       // a call fails without effect
-	LoseReply  Kind = "lose-reply"   // a call has its effect, but the answer is lost
-	Hang       Kind = "hang"         // a call has no effect, and blocks until its caller stops waiting
-	Slow       Kind = "slow"         // a call is slow
-	Late       Kind = "late"         // a write succeeds at once, but has its effect later
-	Ignore     Kind = "ignore"       // a write succeeds, but has no effect
-	Repeat     Kind = "repeat"       // a command is executed twice
-	Stale      Kind = "stale"        // a read returns the state before the last write
-	Lie        Kind = "lie"          // a BMC reports the wrong power state once
-	Torn       Kind = "torn"         // the store damages an object
-	Partition  Kind = "partition"    // a controller cannot reach a host or service for a while, or gets no answers from it
-	NodeCrash  Kind = "node-crash"   // the node loses power after the effect of a call
-	AdminOff   Kind = "admin-off"    // an administrator turns a node off, and perhaps on again
-	AdminBoot  Kind = "admin-boot"   // an administrator reboots a node
-	AdminDisk  Kind = "admin-disk"   // an administrator adds a disk
-	AdminMount Kind = "admin-mount"  // an administrator mounts a disk
-	AdminSafe  Kind = "admin-disarm" // an administrator disarms a node
-	Cancel     Kind = "cancel"       // an administrator cancels the run of a node
-	AdminParam Kind = "admin-param"  // an administrator adds a boot parameter
-	Misroute   Kind = "misroute"     // another node answers at a node's address, with the same host key
+	Refuse          Kind = "refuse"       // a call fails without effect
+	LoseReply       Kind = "lose-reply"   // a call has its effect, but the answer is lost
+	Hang            Kind = "hang"         // a call has no effect, and blocks until its caller stops waiting
+	Slow            Kind = "slow"         // a call is slow
+	Late            Kind = "late"         // a write succeeds at once, but has its effect later
+	Ignore          Kind = "ignore"       // a write succeeds, but has no effect
+	Repeat          Kind = "repeat"       // a command is executed twice
+	Stale           Kind = "stale"        // a read returns the state before the last write
+	WrongPowerState Kind = "lie"          // a BMC reports the wrong power state once
+	CorruptObject   Kind = "torn"         // the store damages an object
+	Partition       Kind = "partition"    // a controller cannot reach a host or service for a while, or gets no answers from it
+	NodeCrash       Kind = "node-crash"   // the node loses power after the effect of a call
+	AdminOff        Kind = "admin-off"    // an administrator turns a node off, and perhaps on again
+	AdminReboot     Kind = "admin-boot"   // an administrator reboots a node
+	AdminDisk       Kind = "admin-disk"   // an administrator adds a disk
+	AdminMount      Kind = "admin-mount"  // an administrator mounts a disk
+	AdminDisarm     Kind = "admin-disarm" // an administrator disarms a node
+	Cancel          Kind = "cancel"       // an administrator cancels the run of a node
+	AdminParam      Kind = "admin-param"  // an administrator adds a boot parameter
+	Misroute        Kind = "misroute"     // another node answers at a node's address, with the same host key
 
 	AdminCordon   Kind = "admin-cordon"   // an administrator cordons a node
 	AdminUncordon Kind = "admin-uncordon" // an administrator uncordons a node, regardless of the cordon's owner
-	Kubelet       Kind = "kubelet"        // the kubelet of a node ends, but its containers continue
+	KubeletStop   Kind = "kubelet"        // the kubelet of a node ends, but its containers continue
 	KubeDown      Kind = "kube-down"      // the API server of Kubernetes is down for a while
-	KubeForget    Kind = "kube-forget"    // the API server ends all watches, and drops all old versions
+	KubeCompact   Kind = "kube-forget"    // the API server ends all watches, and drops all old versions
 
 	AcquireHeld Kind = "acquire-held" // the journal refuses a target once, because another run briefly holds it
 	JournalRead Kind = "journal-read" // one read of the journal fails
@@ -66,9 +66,9 @@ func extraKinds() []Kind { return []Kind{AcquireHeld, JournalRead, StopAtEnd, De
 
 func baseKinds() []Kind {
 	return []Kind{
-		Crash, CrashAfter, Pause, Rival, JournalFull, JournalLost, ClockStep, Refuse, LoseReply, Hang, Slow, Late, Ignore,
-		Repeat, Stale, Lie, Torn, Partition, NodeCrash, AdminOff, AdminBoot, AdminDisk, AdminMount, AdminParam, AdminSafe, Cancel,
-		Misroute, AdminCordon, AdminUncordon, Kubelet, KubeDown, KubeForget,
+		Crash, CrashAfter, Pause, SecondController, JournalFull, JournalLost, ClockStep, Refuse, LoseReply, Hang, Slow, Late, Ignore,
+		Repeat, Stale, WrongPowerState, CorruptObject, Partition, NodeCrash, AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel,
+		Misroute, AdminCordon, AdminUncordon, KubeletStop, KubeDown, KubeCompact,
 		Alias,
 	}
 }
@@ -165,7 +165,7 @@ func (s *simulator) hadOnlyControllerFaults() (gentle, alone bool) {
 			continue
 		}
 		switch f.Kind {
-		case Pause, Rival:
+		case Pause, SecondController:
 			alone = false
 		case Crash, CrashAfter, JournalFull, JournalLost, ClockStep, AcquireHeld, JournalRead, StopAtEnd:
 			if f.hadAdminAction {
@@ -224,9 +224,9 @@ func canAffectCall(k Kind, g *blockedCall) bool {
 		return op == fakes.PowerSet || op == fakes.Exec && g.writes
 	case Stale:
 		return op == fakes.BSSGet
-	case Lie:
+	case WrongPowerState:
 		return op == fakes.PowerState
-	case Torn:
+	case CorruptObject:
 		return op == fakes.StorePut
 	case NodeCrash:
 		return g.isClusterCall() && op != fakes.InventoryRead && g.host != ""
@@ -280,17 +280,17 @@ func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
 		}
 		f.Detail = d.Round(time.Millisecond).String()
 		s.extendFaultPeriod(d)
-		w.Late(m, d)
+		w.DelayEffect(m, d)
 	case Ignore:
 		w.Ignore(m)
 	case Stale:
-		w.Stale(m)
-	case Lie:
-		w.Lie(m)
+		w.ServeStale(m)
+	case WrongPowerState:
+		w.MisreportPower(m)
 	case Repeat:
 		return callOutcome{repeat: true}
-	case Torn:
-		return callOutcome{after: func() { w.Corrupt(g.detail) }}
+	case CorruptObject:
+		return callOutcome{after: func() { w.CorruptObjects(g.detail) }}
 	case NodeCrash:
 		w.Crash(m)
 		if f.randomBelow(2) == 0 {
@@ -308,7 +308,7 @@ func (s *simulator) injectCrash(f *Fault, g *blockedCall) callOutcome {
 	if f.randomBelow(4) == 0 {
 		f.hadAdminAction = true
 		s.scheduleAfter(d/2, func() {
-			s.injectAdminAction([...]Kind{AdminDisk, AdminMount, AdminBoot, AdminOff}[f.randomBelow(4)], f, g.host)
+			s.injectAdminAction([...]Kind{AdminDisk, AdminMount, AdminReboot, AdminOff}[f.randomBelow(4)], f, g.host)
 		})
 	}
 	if f.Kind == Crash {

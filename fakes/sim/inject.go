@@ -28,7 +28,7 @@ func (s *simulator) startFaults(g *blockedCall) {
 			if !f.inStep || g.step != "" && g.isClusterCall() && !g.writes {
 				s.injectPause(f, g.p)
 			}
-		case Rival:
+		case SecondController:
 			s.markFired(f, "")
 			s.startProcess(s.root)
 			synctest.Wait()
@@ -43,7 +43,7 @@ func (s *simulator) startFaults(g *blockedCall) {
 			s.injectStopInFinally(f, g)
 		case Deadline:
 			s.injectDeadline(f, g)
-		case AdminOff, AdminBoot, AdminDisk, AdminMount, AdminParam, AdminSafe, Cancel, Misroute, AdminCordon, AdminUncordon, Kubelet, KubeDown, KubeForget:
+		case AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel, Misroute, AdminCordon, AdminUncordon, KubeletStop, KubeDown, KubeCompact:
 			if f.begins && (g.op != "journal.append" || !strings.HasPrefix(g.name, string(lifecycle.RecordIntent))) {
 				continue
 			}
@@ -167,7 +167,7 @@ func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
 			s.schedulePowerOn(m.Name(), d)
 			said += fmt.Sprintf(", and on after %v", d.Round(time.Second))
 		}
-	case AdminBoot:
+	case AdminReboot:
 		said = s.powerOff(m)
 		s.schedulePowerOn(m.Name(), 10*time.Second)
 	case AdminDisk:
@@ -177,7 +177,7 @@ func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
 		said = mountLastDisk(m)
 	case AdminParam:
 		s.addBootParam(m, f)
-	case AdminSafe:
+	case AdminDisarm:
 		if err := bss.Disarm(context.Background(), s.cluster.BSS(), m.XName()); err != nil {
 			said = err.Error()
 		}
@@ -189,15 +189,15 @@ func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
 		s.cluster.Kubernetes().Cordon(m.Name(), "ops")
 	case AdminUncordon:
 		s.cluster.Kubernetes().Uncordon(m.Name())
-	case Kubelet:
+	case KubeletStop:
 		s.cluster.Kubernetes().StopKubelet(m.Name())
 	case KubeDown:
 		d := f.randomDuration(time.Second, 20*time.Minute)
 		said = fmt.Sprintf("and all others, for %v", d.Round(time.Second))
-		s.cluster.Kubernetes().Down(d)
+		s.cluster.Kubernetes().StopAPIServer(d)
 		s.extendFaultPeriod(d)
-	case KubeForget:
-		s.cluster.Kubernetes().Forget()
+	case KubeCompact:
+		s.cluster.Kubernetes().Compact()
 	}
 	if f.Kind == k {
 		s.markFired(f, "%s %s", m.Name(), said)
@@ -228,7 +228,7 @@ func (s *simulator) addDisk(m *fakes.Machine, signature string) { AddDisk(m, sig
 
 // AddDisk adds a disk to the machine. signature is the disk's signature, or "" for an empty disk.
 func AddDisk(m *fakes.Machine, signature string) {
-	m.Disks(func(disks []*fakes.Device) []*fakes.Device {
+	m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 		n := len(disks)
 		return append(disks, &fakes.Device{
 			Name: fmt.Sprintf("/dev/sd%c", 'a'+n), Type: "disk", Size: 1 << 40, Tran: "sas",
@@ -245,7 +245,7 @@ func mountLastDisk(m *fakes.Machine) string {
 		}
 	}
 	said := "has nothing to mount"
-	m.Disks(func(disks []*fakes.Device) []*fakes.Device {
+	m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 		if last := disks[len(disks)-1]; len(last.Children) == 0 && last.Mount == "" {
 			last.Mount, last.Signature = "/srv", "xfs"
 			said = last.Name
@@ -261,7 +261,7 @@ func (s *simulator) cancelOpenRun(m *fakes.Machine) string {
 	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{Target: m.Name(), Open: true})
 	if len(runs) > 0 {
 		id := runs[len(runs)-1].Run
-		req := lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "administrator", Because: "in a hurry", Time: time.Now()}
+		req := lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "administrator", Reason: "in a hurry", Time: time.Now()}
 		if err := s.cluster.Journal().Signal(ctx, id, req); err != nil {
 			return err.Error()
 		}
@@ -299,9 +299,9 @@ func (s *simulator) injectMisroute(m *fakes.Machine, f *Fault) string {
 		return ""
 	}
 	_ = keeper.KeepHostKeys(context.Background(), node, []string{m.AuthorizedKey(), other.AuthorizedKey()})
-	s.cluster.Route(m.Name(), other.Name())
+	s.cluster.Misroute(m.Name(), other.Name())
 	if f.randomBelow(2) == 0 {
-		s.scheduleAfter(f.randomDuration(time.Second, time.Hour), func() { s.cluster.Route(m.Name(), m.Name()) })
+		s.scheduleAfter(f.randomDuration(time.Second, time.Hour), func() { s.cluster.Misroute(m.Name(), m.Name()) })
 	}
 	return "is misrouted to " + other.Name()
 }

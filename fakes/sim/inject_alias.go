@@ -31,7 +31,7 @@ func (s *simulator) startAliasRebuild(f *Fault, host string) {
 		for round := range maxRounds {
 			status, err := lifecycle.StatusOf(ctx, p.Journal, id)
 			switch {
-			case errors.Is(err, lifecycle.NotFound) && round > 0, err == nil && status.State != lifecycle.Open:
+			case errors.Is(err, lifecycle.NotFound) && round > 0, err == nil && status.State != lifecycle.StateOpen:
 				return nil
 			case errors.Is(err, lifecycle.NotFound):
 				if plan, err := p.Site.Host(host+aliasSuffix).Plan(ctx, ncn.OpRebuild, ncn.Worker); err == nil {

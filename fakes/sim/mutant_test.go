@@ -55,7 +55,7 @@ func TestMutants(t *testing.T) {
 					t.Errorf("%s survived %s for %d seeds", m.name, m.invariant, maxMutantSeeds)
 					return
 				}
-				if r := sim.Run(t, workerScenario(found.seed)); r.Broken(m.invariant) {
+				if r := sim.Run(t, workerScenario(found.seed)); r.Violated(m.invariant) {
 					t.Logf("seed %d breaks %s without the bug", found.seed, m.invariant)
 					next = found.seed + 1
 					continue
@@ -90,7 +90,7 @@ func findFailingSeed(t *testing.T, first uint64, invariant string) failingSeed {
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
 				for seed := take(); seed != 0; seed = take() {
-					for _, b := range sim.Run(t, workerScenario(seed)).Breaches {
+					for _, b := range sim.Run(t, workerScenario(seed)).Violations {
 						if b.Invariant != invariant {
 							continue
 						}

@@ -64,12 +64,12 @@ func (p *Process) Rand(what string) *rand.Rand { return p.s.randFor("work " + wh
 type callerNameKey struct{}
 
 // WithCallerName returns a context with a name for its calls. The simulator needs the name to distinguish concurrent calls that are otherwise equal, for example when two goroutines list the runs in the journal. Without the name, the run may not be repeatable. [Process.ForEachHost] uses the host as the name.
-func Strand(ctx context.Context, name string) context.Context {
+func WithCallerName(ctx context.Context, name string) context.Context {
 	return context.WithValue(ctx, callerNameKey{}, name)
 }
 
 // ForEachHost calls f for each host, at most width at a time, waits for all calls, and returns the first error.
-func (p *Process) Each(ctx context.Context, hosts []string, width int, f func(ctx context.Context, host string) error) error {
+func (p *Process) ForEachHost(ctx context.Context, hosts []string, width int, f func(ctx context.Context, host string) error) error {
 	slots := make(chan struct{}, max(1, width))
 	errs := make([]error, len(hosts))
 	var wg sync.WaitGroup
@@ -82,7 +82,7 @@ func (p *Process) Each(ctx context.Context, hosts []string, width int, f func(ct
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			errs[i] = p.recoverPanic(func() error { return f(Strand(ctx, host), host) })
+			errs[i] = p.recoverPanic(func() error { return f(WithCallerName(ctx, host), host) })
 		})
 	}
 	wg.Wait()
@@ -126,7 +126,7 @@ func (s *simulator) startWork(ctx context.Context, work Work) *Process {
 	p.Site.BSS = newDeterministicBSS(p.Site.BSS, s)
 	p.Site.Journal = p.Journal
 	p.Site.Actor = "sim"
-	p.Site.Poll = s.Poll
+	p.Site.PollInterval = s.Poll
 	p.Site.Now = p.Now
 	p.Site.NewID = p.newID
 

@@ -209,7 +209,7 @@ func (w *recoveryModel) checkCommand(r request, before nodeView, succeeded, wasR
 }
 
 func (w *recoveryModel) checkInService(r request) {
-	masters, storage := w.cluster.Tolerance()
+	masters, storage := w.cluster.FailureTolerance()
 	if !w.machine.Up() || w.isBeingErased() || masters != 1 || storage != 1 {
 		w.recordViolation("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
 			w.machine.Up(), w.isBeingErased(), masters, storage)

@@ -101,7 +101,7 @@ type sequence struct {
 	node    string
 	role    lifecycle.Role
 	images  [3]bss.Image // the last one does not boot
-	retain  *backup.Keep
+	retain  *backup.RetentionPolicy
 	actions []action
 	last    request // the rebuild at the end
 }
@@ -139,7 +139,7 @@ func newSequence(seed uint64) sequence {
 	rng := rand.New(rand.NewPCG(seed, 29))
 	s := sequence{seed: seed, role: []lifecycle.Role{lifecycle.Worker, lifecycle.Master, lifecycle.Storage}[seed%3]}
 	s.node = fmt.Sprintf("ncn-%c00%d", s.role[0], pickOne(rng, 1, 2)) // the first of a role has duties of its own
-	s.retain = pickOne(rng, nil, &backup.Keep{Last: 1}, &backup.Keep{Last: 2, DropUnfinished: true})
+	s.retain = pickOne(rng, nil, &backup.RetentionPolicy{Last: 1}, &backup.RetentionPolicy{Last: 2, DropUnfinished: true})
 	path := "ncn-images/k8s"
 	if s.role == lifecycle.Storage {
 		path = "ncn-images/ceph"

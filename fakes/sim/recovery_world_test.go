@@ -54,7 +54,7 @@ func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 			records: map[string][]lifecycle.Record{},
 		},
 	}
-	c.Watch(w.audit, nil)
+	c.WatchStores(w.audit, nil)
 	c.BreakBootImage(s.images[2].Path + "/" + s.images[2].Version)
 	w.oracle = newOracle(s.role)
 	w.logf("seed %d: %s, retention %+v", s.seed, s.node, s.retain)
@@ -90,7 +90,7 @@ func editFile(i int) action {
 		}
 		f, text := w.files[i], w.newName("text")
 		w.actManually("write "+text+" to "+f.path, false, func() {
-			require.NoError(w.t, w.machine.Put(f.path, fakes.File{Mode: 0o600, Data: []byte(text), ModTime: time.Now()}))
+			require.NoError(w.t, w.machine.PutFile(f.path, fakes.File{Mode: 0o600, Data: []byte(text), ModTime: time.Now()}))
 			f.versions = append(f.versions, fileVersion{text: text, onErasedNode: w.isBeingErased()})
 		})
 	}
@@ -166,7 +166,7 @@ func (w *recoveryModel) pruneJournal() {
 type auditJournal struct {
 	lifecycle.Journal
 	journals [2]*journal.Memory
-	heads    []lifecycle.Head // of pruned runs
+	heads    []lifecycle.RunSummary // of pruned runs
 	records  map[string][]lifecycle.Record
 }
 
@@ -190,7 +190,7 @@ func (a *auditJournal) pruneRuns(ctx context.Context, at int) error {
 	return err
 }
 
-func (a *auditJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (a *auditJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	first, err := a.journals[0].Find(ctx, q)
 	second, err2 := a.journals[1].Find(ctx, q)
 	return slices.Concat(first, second, a.heads), errors.Join(err, err2)
@@ -256,7 +256,7 @@ func (p *operatorProcess) handleEvent(e lifecycle.Event) {
 	case p.fault.kind == cancelAfter && hasEnded:
 		p.fired = true
 		_ = p.site.Journal.Signal(p.ctx, e.Run, // fails after the last step
-			lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "operator", Because: "test", Time: time.Now()})
+			lifecycle.Request{Action: lifecycle.ActionCancel, Actor: "operator", Reason: "test", Time: time.Now()})
 	}
 }
 
@@ -297,12 +297,12 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	defer cancel()
 	controller := w.audit.journals[w.at].Controller(w.newName("process"))
 	p := &operatorProcess{ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); cancel() }}
-	p.site.Journal, p.site.Observe, p.site.Retain, p.site.Poll = controller, p.handleEvent, w.retain, time.Minute
+	p.site.Journal, p.site.Observe, p.site.Retain, p.site.PollInterval = controller, p.handleEvent, w.retain, time.Minute
 	p.site.NewID = func() string { return r.id }
 	p.jobs = job.New(controller, ncn.Kind(p.site)).With(lifecycle.WithObserver(p.handleEvent))
 
 	before := w.observeNode()
-	w.cluster.OnCall(p.beforeCall, func(c fakes.Call) error { return p.afterCall(c, w.cluster.Tolerance) })
+	w.cluster.OnCall(p.beforeCall, func(c fakes.Call) error { return p.afterCall(c, w.cluster.FailureTolerance) })
 	err := do(p)
 	w.cluster.OnCall(nil, nil)
 
@@ -318,7 +318,7 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	if p.lowest < 0 {
 		w.recordViolation("quorum lost", "etcd or Ceph had too few nodes")
 	}
-	w.checkCommand(r, before, err == nil && !w.finished[r.id], lifecycle.StateOf(err) == lifecycle.Refused)
+	w.checkCommand(r, before, err == nil && !w.finished[r.id], lifecycle.StateOf(err) == lifecycle.StateRefused)
 	w.finished[r.id] = w.finished[r.id] || p.isBack && p.dead // its resume tells of an earlier success
 	time.Sleep(time.Minute)
 	return err
@@ -398,7 +398,7 @@ func (w *recoveryModel) sendUntilAnswered(r request) (answered request, err erro
 		case needsChoice && r.backup == "" && r.op != ncn.OpReboot:
 			r.backup, r.chosen = w.chooseBackup(choice.Candidates, r.guess)
 			w.counts["refusals that ask for a backup"]++
-		case errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == lifecycle.Refused &&
+		case errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == lifecycle.StateRefused &&
 			w.node == "ncn-m001" && r.backup == "none" && r.docs == "": // its only copy of docs-csm is lost
 			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
 			require.NoError(w.t, os.WriteFile(r.docs, fakes.RPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
@@ -407,7 +407,7 @@ func (w *recoveryModel) sendUntilAnswered(r request) (answered request, err erro
 			hasEndedOpen = true
 			w.clearLock(locked, r.cancelsOpen)
 		default:
-			if err != nil && (r.asJob || lifecycle.StateOf(err) != lifecycle.Refused) {
+			if err != nil && (r.asJob || lifecycle.StateOf(err) != lifecycle.StateRefused) {
 				w.failed[w.at] = r.id
 			}
 			return r, err
@@ -525,7 +525,7 @@ func (w *recoveryModel) recoverNode(r request) {
 // An image in boot-images partitions disks only if it may destroy the OSDs too.
 func (w *recoveryModel) prepareStorage(r *request) bool {
 	hasTables := false
-	w.machine.Disks(func(disks []*fakes.Device) []*fakes.Device {
+	w.machine.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 		hasTables = disks[0].Signature != ""
 		return disks
 	})

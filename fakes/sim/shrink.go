@@ -11,12 +11,12 @@ import (
 // run, with the invariants checked after each call.
 func Shrink(t *testing.T, r Result) Result {
 	t.Helper()
-	if len(r.Breaches) == 0 {
+	if len(r.Violations) == 0 {
 		return r
 	}
-	invariant := r.Breaches[0].Invariant
+	invariant := r.Violations[0].Invariant
 	again := func(cfg Config) bool {
-		if got := Run(t, cfg); got.Broken(invariant) {
+		if got := Run(t, cfg); got.Violated(invariant) {
 			r = got
 			return true
 		}

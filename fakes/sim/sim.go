@@ -47,7 +47,7 @@ type Config struct {
 type Work func(ctx context.Context, p *Process) error
 
 // RunResult is the final state of a run in the journal.
-type End struct {
+type RunResult struct {
 	Run, Target string
 	State       lifecycle.State
 	Message     string
@@ -55,23 +55,23 @@ type End struct {
 
 // Result is the result of a simulation.
 type Result struct {
-	Config   Config
-	Hash     uint64 // of the trace; equal for equal runs
-	Trace    []Event
-	Faults   []Fault // the injected faults
-	Breaches []fakes.Breach
-	At       int // number of calls before the first violation
-	Ends     []End
-	Err      error // errors returned by Work in processes that were not killed
-	Steps    int
-	Elapsed  time.Duration // simulated time
+	Config         Config
+	Hash           uint64 // of the trace; equal for equal runs
+	Trace          []Event
+	Faults         []Fault // the injected faults
+	Violations     []fakes.Violation
+	FirstViolation int // number of calls before the first violation
+	Ends           []RunResult
+	Err            error // errors returned by Work in processes that were not killed
+	Steps          int
+	Elapsed        time.Duration // simulated time
 
 	test string // name of the test, for the replay command
 }
 
 // Violated reports whether the invariant, such as "I7", was violated; "" means any invariant.
-func (r Result) Broken(invariant string) bool {
-	for _, b := range r.Breaches {
+func (r Result) Violated(invariant string) bool {
+	for _, b := range r.Violations {
 		if invariant == "" || b.Invariant == invariant {
 			return true
 		}
@@ -100,8 +100,8 @@ func Run(t *testing.T, cfg Config) Result {
 func Check(t *testing.T, cfg Config) Result {
 	t.Helper()
 	r := Run(t, cfg)
-	if len(r.Breaches) > 0 {
-		t.Errorf("%s", Shrink(t, r).Story())
+	if len(r.Violations) > 0 {
+		t.Errorf("%s", Shrink(t, r).Report())
 	}
 	return r
 }
@@ -133,7 +133,7 @@ func (c Config) withDefaults() Config {
 func (s *simulator) buildResult() Result {
 	r := Result{
 		Config: s.original, Hash: s.hash.Sum64(), Trace: s.trace, Steps: s.step, Elapsed: s.elapsed,
-		Breaches: s.violations, At: s.firstViolation, Ends: s.ends, Err: s.workErr,
+		Violations: s.violations, FirstViolation: s.firstViolation, Ends: s.ends, Err: s.workErr,
 	}
 	for _, f := range s.faults {
 		if f.Fired {
@@ -143,6 +143,6 @@ func (s *simulator) buildResult() Result {
 	return r
 }
 
-func (e End) String() string {
+func (e RunResult) String() string {
 	return fmt.Sprintf("%s of %s: %s %s", e.Run, e.Target, e.State, e.Message)
 }

@@ -53,8 +53,8 @@ func workerScenario(seed uint64) sim.Config {
 	case 1:
 		cfg.Work = sim.Rebuilds(width, ncn.Spec{})
 	case 2:
-		cfg.Bound = 2 * rollout.DefaultOutDeadline // a rollout may wait that long for a node that is down
-		cfg.Work = sim.Rollout(rollout.Policy{Width: width, Budget: rollout.Budget{Total: rollout.Amount{Count: workers}}}, image)
+		cfg.Bound = 2 * rollout.DefaultOutageDeadline // a rollout may wait that long for a node that is down
+		cfg.Work = sim.Rollout(rollout.Policy{MaxConcurrent: width, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}}}, image)
 	default:
 		cfg.Work = sim.Rebuilds(width, image)
 	}
@@ -76,7 +76,7 @@ func varyNodes(w *fakes.Cluster, rng *rand.Rand) {
 		case 1:
 			sim.AddDisk(m, "")
 		case 2: // a file system right on the data disk
-			m.Disks(func(disks []*fakes.Device) []*fakes.Device {
+			m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 				disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
 				return disks
 			})
@@ -91,13 +91,13 @@ func powerVerbsWork(width int) sim.Work {
 		for _, m := range p.Cluster.Machines() {
 			hosts = append(hosts, m.Name())
 		}
-		return p.Each(ctx, hosts, width, func(ctx context.Context, host string) error {
+		return p.ForEachHost(ctx, hosts, width, func(ctx context.Context, host string) error {
 			bmc := power.BMC{Host: p.Cluster.Machine(host).BMC()}
 			rng := p.Rand(host)
 			for range 3 {
 				switch rng.IntN(4) {
 				case 0, 1:
-					_ = power.Cycle(ctx, p.Site.Power, bmc, power.WithNative())
+					_ = power.Cycle(ctx, p.Site.Power, bmc, power.WithNativeCycle())
 				case 2:
 					_ = power.Reset(ctx, p.Site.Power, bmc)
 				case 3:
@@ -152,12 +152,12 @@ func TestSeeds(t *testing.T) {
 func fleetScenario(seed uint64) sim.Config {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	workers := 5 + rng.IntN(16)
-	policy := rollout.Policy{Width: 1 + rng.IntN(6), Budget: rollout.Budget{Total: rollout.Amount{Count: workers}}}
+	policy := rollout.Policy{MaxConcurrent: 1 + rng.IntN(6), Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}}}
 	switch rng.IntN(4) {
 	case 0:
-		policy.MaxUnavailable = rollout.Amount{Count: 2 + rng.IntN(4)}
+		policy.MaxUnavailable = rollout.IntOrPercent{Count: 2 + rng.IntN(4)}
 	case 1:
-		policy.Waves = rollout.Waves{First: rollout.Amount{Count: 2}, Growth: 2, Soak: time.Minute}
+		policy.Waves = rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: time.Minute}
 	case 2:
 		policy.Stagger = 30 * time.Second
 	}
@@ -165,7 +165,7 @@ func fleetScenario(seed uint64) sim.Config {
 		policy.HostDeadline = 12 * time.Hour
 	}
 	return sim.Config{
-		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(8), Bound: 2 * rollout.DefaultOutDeadline,
+		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(8), Bound: 2 * rollout.DefaultOutageDeadline,
 		Work: sim.Rollout(policy, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
 	}
 }
@@ -197,7 +197,7 @@ func upgradeScenario(seed uint64) sim.Config {
 		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 1 + rng.IntN(3), Storage: 3 * rng.IntN(2)}, MaxFaults: 1 + rng.IntN(6),
 	}
 	spec := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
-	spec.Policy = rollout.Policy{Width: 1 + rng.IntN(2), OutDeadline: time.Hour}
+	spec.Policy = rollout.Policy{MaxConcurrent: 1 + rng.IntN(2), OutageDeadline: time.Hour}
 	if cfg.Layout.Storage > 0 {
 		spec.StorageImage = &bss.Image{Path: "ncn-images/ceph", Version: "0.1.113"}
 	}
@@ -243,7 +243,7 @@ func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.
 			}
 			r := sim.Check(t, cfg)
 			if *story {
-				t.Log(r.Story())
+				t.Log(r.Report())
 			}
 			if n := sum.addResult(r); n%1000 == 0 {
 				t.Logf("so far: %s", &sum)
@@ -275,7 +275,7 @@ func (s *seedStats) addResult(r sim.Result) int {
 	}
 	s.runs++
 	s.calls += r.Steps
-	if len(r.Breaches) > 0 {
+	if len(r.Violations) > 0 {
 		s.broken++
 	}
 	for _, f := range r.Faults {
@@ -347,5 +347,5 @@ func firstDifference(a, b sim.Result) string {
 			return fmt.Sprintf("the runs differ from\n%v\n%v", a.Trace[i], b.Trace[i])
 		}
 	}
-	return fmt.Sprintf("%d and %d calls, ends %v and %v, breaches %v and %v", len(a.Trace), len(b.Trace), a.Ends, b.Ends, a.Breaches, b.Breaches)
+	return fmt.Sprintf("%d and %d calls, ends %v and %v, breaches %v and %v", len(a.Trace), len(b.Trace), a.Ends, b.Ends, a.Violations, b.Violations)
 }

@@ -26,9 +26,9 @@ func TestSpeed(t *testing.T) {
 	calls := 0
 	for i := range n {
 		r := sim.Run(t, sim.Config{Seed: uint64(i), Layout: fakes.Layout{Workers: 1}, Work: sim.Rebuilds(1, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}})})
-		require.Empty(t, r.Breaches)
+		require.Empty(t, r.Violations)
 		require.Len(t, r.Ends, 1)
-		require.Equal(t, lifecycle.Done, r.Ends[0].State)
+		require.Equal(t, lifecycle.StateDone, r.Ends[0].State)
 		calls += r.Steps
 	}
 	took := time.Since(start)

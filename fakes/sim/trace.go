@@ -54,9 +54,9 @@ func (s *simulator) traceCall(g *blockedCall, fault string) {
 }
 
 // Report returns the violations, the command to replay them, and the relevant events: those around faults and the first violation, and the writes to the journal.
-func (r Result) Story() string {
+func (r Result) Report() string {
 	var b strings.Builder
-	for _, breach := range r.Breaches {
+	for _, breach := range r.Violations {
 		fmt.Fprintln(&b, breach)
 	}
 	fmt.Fprintf(&b, "seed %d, %d calls in %v of simulated time\n", r.Config.Seed, r.Steps, r.Elapsed.Round(time.Second))
@@ -91,7 +91,7 @@ func (c Config) withoutFlag() string {
 
 func (r Result) isRelevantEvent(i int) bool {
 	e := r.Trace[i]
-	if e.Op == "journal.append" || r.At > 0 && e.Step > r.At-8 && e.Step <= r.At {
+	if e.Op == "journal.append" || r.FirstViolation > 0 && e.Step > r.FirstViolation-8 && e.Step <= r.FirstViolation {
 		return true
 	}
 	for j := max(0, i-2); j <= min(len(r.Trace)-1, i+2); j++ {

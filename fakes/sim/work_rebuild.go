@@ -34,7 +34,7 @@ func planRebuild(ctx context.Context, site *ncn.Site, host string, spec ncn.Spec
 // planner for resumed runs.
 func Plans(width int, plan func(ctx context.Context, p *Process, host string) (*lifecycle.Plan, error), planner func(*Process) lifecycle.Planner) Work {
 	return func(ctx context.Context, p *Process) error {
-		return p.Each(ctx, workerNames(p.Cluster), width, func(ctx context.Context, host string) error {
+		return p.ForEachHost(ctx, workerNames(p.Cluster), width, func(ctx context.Context, host string) error {
 			t := &hostTask{p: p, host: host, plan: plan, planner: planner(p)}
 			return t.runToEnd(ctx)
 		})
@@ -76,15 +76,15 @@ func (t *hostTask) runToEnd(ctx context.Context) error {
 		switch {
 		case err != nil:
 			last = err
-		case id != "" && state == lifecycle.Open:
+		case id != "" && state == lifecycle.StateOpen:
 			last = lifecycle.Resume(ctx, id, t.planner, t.p.Options()...)
 			if lifecycle.StateOf(last) == "" && !isTemporary(last) {
 				return last // not temporary
 			}
-		case id != "" && (state == lifecycle.Done || ended > 1 || t.p.Rand("again "+t.host).IntN(4) > 0):
+		case id != "" && (state == lifecycle.StateDone || ended > 1 || t.p.Rand("again "+t.host).IntN(4) > 0):
 			return nil
 		default:
-			if last = t.planAndRun(ctx); lifecycle.StateOf(last) == lifecycle.Refused {
+			if last = t.planAndRun(ctx); lifecycle.StateOf(last) == lifecycle.StateRefused {
 				refusals++
 			}
 		}
@@ -128,10 +128,10 @@ func (t *hostTask) findLatestRun(ctx context.Context) (id string, state lifecycl
 		return "", "", 0, err
 	}
 	for _, h := range slices.Backward(runs) {
-		if state != lifecycle.Open {
+		if state != lifecycle.StateOpen {
 			id, state = h.Run, h.State
 		}
-		if h.State != lifecycle.Open {
+		if h.State != lifecycle.StateOpen {
 			ended++
 		}
 	}

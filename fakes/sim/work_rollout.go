@@ -20,7 +20,7 @@ func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 		p.s.mu.Unlock()
 		for {
 			r := rollout.Rollout{
-				ID: rolloutID, Policy: policy, Hosts: workerNames(p.Cluster), Out: p.listOutages, Planner: ncn.Planner(p.Site, opts...),
+				ID: rolloutID, Policy: policy, Hosts: workerNames(p.Cluster), Unavailable: p.listOutages, Planner: ncn.Planner(p.Site, opts...),
 				Plan: func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 					site := *p.Site // the plan must have the run's ID, which is part of the backup's name
 					site.NewID = func() string { return rolloutID + "-" + host }
@@ -31,7 +31,7 @@ func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 			switch state := lifecycle.StateOf(err); {
 			case ctx.Err() != nil:
 				return ctx.Err()
-			case state != "" && state != lifecycle.Open:
+			case state != "" && state != lifecycle.StateOpen:
 				return nil
 			case state == "" && lifecycle.KindOf(err) == lifecycle.Precondition: // the rollout has ended
 				return nil
@@ -51,7 +51,7 @@ func (p *Process) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	var list []lifecycle.Outage
 	for _, n := range nodes {
 		if m := p.Cluster.Machine(n.Name); m != nil && !m.Up() {
-			list = append(list, lifecycle.Outage{Host: n.Name, Why: "does not answer"})
+			list = append(list, lifecycle.Outage{Host: n.Name, Reason: "does not answer"})
 		}
 	}
 	return list, err

@@ -25,9 +25,9 @@ func Upgrade(spec ncn.Spec, opts ...ncn.Option) Work {
 			}
 			status, look := lifecycle.StatusOf(ctx, p.Journal, rolloutID)
 			switch {
-			case look == nil && (status.State == lifecycle.Done || status.State != lifecycle.Open && retried == maxUpgradeRetries):
+			case look == nil && (status.State == lifecycle.StateDone || status.State != lifecycle.StateOpen && retried == maxUpgradeRetries):
 				return nil
-			case look == nil && status.State != lifecycle.Open:
+			case look == nil && status.State != lifecycle.StateOpen:
 				retried++
 				_ = jobs.Retry(ctx, rolloutID) // the next status shows the result
 			case errors.Is(look, lifecycle.NotFound) && !isTemporary(err):

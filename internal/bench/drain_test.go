@@ -83,7 +83,7 @@ func serveCluster() error {
 		}
 	}
 	for _, p := range k.Pods() {
-		k.Hold(p.Ref(), podEnd)
+		k.SetPodStopTime(p.Ref(), podEnd)
 	}
 	var mu sync.Mutex
 	calls := map[string]int{}

@@ -8,7 +8,7 @@ import (
 )
 
 // JoinHostPort returns "host:port" for "host" or "host:port", with port as the default. A malformed host name or port is an error.
-func Join(host string, port int) (string, error) {
+func JoinHostPort(host string, port int) (string, error) {
 	h, p, err := net.SplitHostPort(host)
 	if err != nil {
 		h, p = strings.TrimSuffix(strings.TrimPrefix(host, "["), "]"), strconv.Itoa(port)

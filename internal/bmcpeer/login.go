@@ -48,14 +48,14 @@ func (l *Login) fetchCredential(ctx context.Context) error {
 }
 
 // Invalidate keeps later operations from using a rejected credential.
-func (l *Login) Drop() { l.valid = false }
+func (l *Login) Invalidate() { l.valid = false }
 
 // Renew drops a rejected credential, and reports whether the source has a different one. Sending the same credential again could lock the user out. A credential that this operation has already looked up is looked up again only if the source is a cache.
 func (l *Login) Renew(ctx context.Context) bool {
 	refused := l.Credential
-	f, isCache := l.source.(lifecycle.Forgetter)
+	f, isCache := l.source.(lifecycle.Invalidator)
 	if isCache {
-		f.Forget(l.name)
+		f.Invalidate(l.name)
 	}
 	l.valid = (l.wasCached || isCache) && l.fetchCredential(ctx) == nil && l.Credential != refused
 	return l.valid

@@ -28,19 +28,19 @@ type Peer[S any] struct {
 
 // Acquire waits for earlier operations on the BMC to end. port is the default port. Errors: Invalid for a bad address or a closed table, and those of [InterruptedError].
 func (t *Table[S]) Acquire(ctx context.Context, op string, bmc power.BMC, port int) (*Peer[S], error) {
-	addr, err := Join(bmc.Host, port)
+	addr, err := JoinHostPort(bmc.Host, port)
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, Interrupted(err, op, bmc, "ask the BMC")
+		return nil, InterruptedError(err, op, bmc, "ask the BMC")
 	}
 	found, _ := t.peers.LoadOrStore(addr, &Peer[S]{Addr: addr, lock: make(chan struct{}, 1)})
 	p := found.(*Peer[S])
 	select {
 	case p.lock <- struct{}{}:
 	case <-ctx.Done():
-		return nil, Interrupted(ctx.Err(), op, bmc, "wait for the end of another operation on this BMC")
+		return nil, InterruptedError(ctx.Err(), op, bmc, "wait for the end of another operation on this BMC")
 	}
 	if t.closed.Load() {
 		p.Release()
@@ -64,9 +64,9 @@ func (t *Table[S]) Close(disconnect func(*S)) {
 	}
 }
 
-// Interrupted returns the error for a context that ended before a command was sent: Canceled, or
+// InterruptedError returns the error for a context that ended before a command was sent: Canceled, or
 // else Unavailable.
-func Interrupted(err error, op string, bmc power.BMC, action string) error {
+func InterruptedError(err error, op string, bmc power.BMC, action string) error {
 	kind := lifecycle.Unavailable
 	if errors.Is(err, context.Canceled) {
 		kind = lifecycle.Canceled

@@ -73,7 +73,7 @@ func (v *Value[T]) invalidationCount() int {
 }
 
 // Invalidate removes the value, and keeps a fetch in progress from being cached.
-func (v *Value[T]) Drop() {
+func (v *Value[T]) Invalidate() {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	var none T

@@ -63,7 +63,7 @@ func newRebuild(layout fakes.Layout, host string, role ncn.Role, step string, re
 		layout: layout, host: host, step: step, record: record,
 		setUp: func(t *testing.T, c *fakes.Cluster) job.Spec {
 			file := fakes.File{Mode: 0o600, Data: []byte("keep"), ModTime: time.Now()}
-			require.NoError(t, c.Machine(host).Put(siteFile, file))
+			require.NoError(t, c.Machine(host).PutFile(siteFile, file))
 			return ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{host}, Role: role, Image: image, Paths: []string{"opt/site"}}
 		},
 		verify: func(t *testing.T, c *fakes.Cluster) {
@@ -111,7 +111,7 @@ func newComputeUpgrade() scenario {
 				state, _ := compute.State(node)
 				require.Equal(t, "IDLE", state, node)
 				require.Equal(t, "cos-2.5", compute.Image(node), node)
-				require.Equal(t, 1, compute.Boots(node), node)
+				require.Equal(t, 1, compute.BootCount(node), node)
 			}
 		},
 	}
@@ -150,7 +150,7 @@ func newPatchPlugin(c *fakes.Cluster) maintenance.Plugin {
 			Do: func(context.Context) error {
 				m := c.Machine(task.Host.Name)
 				data, _ := m.ReadFile(siteFile) // missing at first
-				return m.Put(siteFile, fakes.File{Mode: 0o600, Data: append(data, "patched"...)})
+				return m.PutFile(siteFile, fakes.File{Mode: 0o600, Data: append(data, "patched"...)})
 			},
 		}}, nil
 	}}
@@ -190,7 +190,7 @@ func (j *dyingJournal) Append(ctx context.Context, lease lifecycle.Lease, r life
 // runUntilKilled returns the cluster and the journal directory that the scenario's process leaves.
 func runUntilKilled(t *testing.T, s scenario) (c *fakes.Cluster, dir string) {
 	c, dir = fakes.New(s.layout), t.TempDir()
-	c.Watch(journal.NewDir(dir), nil)
+	c.WatchStores(journal.NewDir(dir), nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 	defer cancel()
 	j := &dyingJournal{Journal: journal.NewDir(dir), at: s, cancel: cancel}
@@ -234,7 +234,7 @@ func testResume(t *testing.T, s scenario, archive string) {
 		}
 	}
 
-	c.Watch(journal.NewDir(stored), nil)
+	c.WatchStores(journal.NewDir(stored), nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 	defer cancel()
 	jobs := newService(c, journal.NewDir(stored), "second")
@@ -242,7 +242,7 @@ func testResume(t *testing.T, s scenario, archive string) {
 	status, err := jobs.Get(ctx, jobID)
 	require.NoError(t, err)
 	for _, host := range status.Hosts {
-		require.Equal(t, job.Done, host.State, host.Name)
+		require.Equal(t, job.HostDone, host.State, host.Name)
 	}
 	s.verify(t, c)
 	require.Empty(t, c.Check())

@@ -16,7 +16,7 @@ type TB interface {
 }
 
 // WithPrefix returns a TB that prefixes its messages with the name of a check.
-func Named(tb TB, name string) TB { return prefixedTB{tb, name} }
+func WithPrefix(tb TB, name string) TB { return prefixedTB{tb, name} }
 
 type prefixedTB struct {
 	TB

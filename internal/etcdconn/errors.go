@@ -28,7 +28,7 @@ var errorKinds = []struct {
 }
 
 // ClassifyError adds a kind to an error of the client. A connection error is Unavailable; after a write, the caller must treat it as Unknown.
-func (l Login) Explain(err error) error {
+func (l Login) ClassifyError(err error) error {
 	if err == nil || lifecycle.KindOf(err) != lifecycle.Internal {
 		return err
 	}

@@ -54,7 +54,7 @@ func NewObservers[T any, F ~func(T)](all []F) *Observers[T] {
 }
 
 // Notify calls each observer. A panic in one observer does not affect the others.
-func (o *Observers[T]) Tell(v T) {
+func (o *Observers[T]) Notify(v T) {
 	for _, f := range o.all {
 		err := Call("an observer", func() error {
 			f(v)

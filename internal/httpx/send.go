@@ -58,7 +58,7 @@ func restrictClient(hc *http.Client, timeout time.Duration) *http.Client {
 }
 
 // NewRetryClient returns a retrying client on top of hc. The client logs nothing, backs off with jitter for at most 5 s, and returns the last response when it gives up. Its CheckRetry is retryablehttp's default, which is safe only for reads.
-func Retryable(hc *http.Client) *retryablehttp.Client {
+func NewRetryClient(hc *http.Client) *retryablehttp.Client {
 	return &retryablehttp.Client{
 		HTTPClient:   hc,
 		RetryWaitMin: minWait,
@@ -99,7 +99,7 @@ func (c *Client) sendWithRetry(ctx context.Context, r Request, body []byte, cont
 		}
 		return err
 	})
-	rc := Retryable(c.http)
+	rc := NewRetryClient(c.http)
 	rc.RequestLogHook = func(retryablehttp.Logger, *http.Request, int) { seen.reset() }
 	rc.CheckRetry = seen.retryPolicy(r.isSafeToRepeat())
 	resp, err := rc.Do(req)

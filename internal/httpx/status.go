@@ -29,7 +29,7 @@ func (e *StatusError) Error() string {
 }
 
 // KindOfStatus returns the error kind for an HTTP status, as listed at [Client.Do], without regard to the method.
-func Kind(status int) lifecycle.Kind {
+func KindOfStatus(status int) lifecycle.Kind {
 	switch status {
 	case http.StatusUnauthorized:
 		return lifecycle.Unauthenticated
@@ -60,7 +60,7 @@ func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) e
 		secrets = append(secrets, lifecycle.NewSecret(pw))
 	}
 	se.Detail = sanitizeText(se.Detail, secrets)
-	kind := Kind(resp.Status)
+	kind := KindOfStatus(resp.Status)
 	if !r.isSafeToRepeat() && isGatewayStatus(resp.Status) && !se.Problem {
 		kind = lifecycle.Unknown // a gateway answered, so the service may have executed the request
 	}

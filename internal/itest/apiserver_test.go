@@ -277,7 +277,7 @@ func (s *apiServer) testDrain(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, left.Pods, 1, "the budget keeps one pod")
 
-	here["default"] = kube.Rule{Action: kube.Delete, Because: "a test"}
+	here["default"] = kube.Rule{Action: kube.Delete, Reason: "a test"}
 	require.NoError(t, kube.Drain(ctx, c, "ncn-w001", kube.WithPolicy(kube.Policy{Namespaces: here})))
 }
 

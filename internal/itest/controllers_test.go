@@ -162,7 +162,7 @@ func startControllers(t *testing.T, member, server string, workers int) *control
 	c.lab, err = lab.Start(t.Context(), lab.Config{Dir: c.dir, Masters: 1, Workers: workers, Speed: 1000})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, c.lab.Close()) })
-	c.lab.Cluster().Watch(c.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(c.dir, "backups")}))
+	c.lab.Cluster().WatchStores(c.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(c.dir, "backups")}))
 	c.lab.Cluster().OnCall(nil, c.afterCall)
 
 	credentials := c.readFile("credentials.json")
@@ -278,12 +278,12 @@ func (c *controllers) awaitDone(ids ...string) {
 	for _, id := range ids {
 		status, err := job.New(c.journal).Wait(ctx, id)
 		require.NoError(c, cmp.Or(err, status.Err()), "%+v", status)
-		require.Equal(c, lifecycle.Done, status.State)
+		require.Equal(c, lifecycle.StateDone, status.State)
 	}
 }
 
 // findRun returns the only run of a host.
-func (c *controllers) findRun(host string) lifecycle.Head {
+func (c *controllers) findRun(host string) lifecycle.RunSummary {
 	heads, err := c.journal.Find(c.Context(), lifecycle.Query{Target: host})
 	require.NoError(c, err)
 	require.Len(c, heads, 1)
@@ -381,5 +381,5 @@ func (c *controllers) checkRebuiltOnce(want int) {
 		}
 		require.False(c, n.Armed, n.Name)
 	}
-	require.Empty(c, c.lab.Verdict())
+	require.Empty(c, c.lab.Violations())
 }

@@ -195,7 +195,7 @@ func (e *etcdNodes) waitHealthy() []etcd.Member {
 	require.Eventually(e.t, func() bool {
 		var err error
 		members, err = e.cluster.Members(e.t.Context())
-		return err == nil && len(members) == len(e.nodes) && etcd.Tolerance(members) == len(e.nodes)/2
+		return err == nil && len(members) == len(e.nodes) && etcd.FaultTolerance(members) == len(e.nodes)/2
 	}, time.Minute, 200*time.Millisecond, "healthy members")
 	return members
 }

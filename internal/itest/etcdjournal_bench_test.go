@@ -39,7 +39,7 @@ func idleKind() job.Kind {
 	}
 	return job.Define(job.Definition[idleSpec, struct{}]{Rollout: func(_ string, spec idleSpec, _ struct{}) (*rollout.Rollout, error) {
 		return &rollout.Rollout{
-			Hosts: spec.Hosts, Policy: rollout.Policy{Width: 100}, Plan: plan,
+			Hosts: spec.Hosts, Policy: rollout.Policy{MaxConcurrent: 100}, Plan: plan,
 			Planner: func(ctx context.Context, _ string, _, _ json.RawMessage) (*lifecycle.Plan, error) {
 				return plan(ctx, "")
 			},

@@ -227,9 +227,9 @@ func testLostAnswers(t *testing.T, e *etcdNodes) {
 	r, j, other := openRelayed(t, e)
 	ctx := testContext(t)
 	require.NoError(t, other.Release(ctx, beginRun(t, other, "r1")))
-	head := func() lifecycle.Head {
+	head := func() lifecycle.RunSummary {
 		heads, _ := other.Find(ctx, lifecycle.Query{})
-		return append(heads, lifecycle.Head{})[0]
+		return append(heads, lifecycle.RunSummary{})[0]
 	}
 
 	var lease lifecycle.Lease
@@ -246,7 +246,7 @@ func testLostAnswers(t *testing.T, e *etcdNodes) {
 	require.Equal(t, 3, countRecords(t, other, "r1"))
 
 	countRequests := func() int { requests, _ := other.Signals(ctx, "r1"); return len(requests) }
-	require.NoError(t, r.loseAnswer(t, "lunch", func() error { return j.Signal(ctx, "r1", lifecycle.Request{Because: "lunch"}) },
+	require.NoError(t, r.loseAnswer(t, "lunch", func() error { return j.Signal(ctx, "r1", lifecycle.Request{Reason: "lunch"}) },
 		func() bool { return countRequests() > 0 }, r.closeConnections))
 	require.Equal(t, 1, countRequests())
 }
@@ -261,7 +261,7 @@ func testUnknownOutcome(t *testing.T, e *etcdNodes) {
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 	r.closeConnections()
 
-	require.ErrorIs(t, j.Holds(t.Context(), lease), lifecycle.Conflict)
+	require.ErrorIs(t, j.CheckLease(t.Context(), lease), lifecycle.Conflict)
 	require.ErrorIs(t, j.Append(t.Context(), lease, intent), lifecycle.Conflict)
 	require.NoError(t, j.Release(t.Context(), lease))
 	lease, err = j.Acquire(t.Context(), "r1", "r1", "first")
@@ -281,7 +281,7 @@ func testFailedRelease(t *testing.T, e *etcdNodes) {
 	r.closeConnections()
 	var outage error
 	var wg sync.WaitGroup
-	wg.Go(func() { outage = j.Holds(t.Context(), kept) })
+	wg.Go(func() { outage = j.CheckLease(t.Context(), kept) })
 	require.NoError(t, j.Release(t.Context(), released))
 	wg.Wait()
 	require.ErrorIs(t, outage, lifecycle.Unavailable)
@@ -291,7 +291,7 @@ func testFailedRelease(t *testing.T, e *etcdNodes) {
 
 	r.isDown.Store(false)
 	waitUntil(t, "the release", func() bool { _, err := other.Acquire(t.Context(), "r1", "r1", "second"); return err == nil })
-	require.NoError(t, j.Holds(t.Context(), kept), "the lease of the process has not expired")
+	require.NoError(t, j.CheckLease(t.Context(), kept), "the lease of the process has not expired")
 }
 
 func testNewSession(t *testing.T, e *etcdNodes) {
@@ -299,11 +299,11 @@ func testNewSession(t *testing.T, e *etcdNodes) {
 	j := openJournal(t, cfg)
 	old := beginRun(t, j, "r1")
 	e.expireLeases(t, cfg)
-	require.ErrorIs(t, j.Holds(t.Context(), old), lifecycle.Conflict)
+	require.ErrorIs(t, j.CheckLease(t.Context(), old), lifecycle.Conflict)
 	lease, err := j.Acquire(t.Context(), "r1", "r1", "first")
 	require.NoError(t, err)
 	require.NoError(t, j.Release(t.Context(), old))
-	require.NoError(t, j.Holds(t.Context(), lease))
+	require.NoError(t, j.CheckLease(t.Context(), lease))
 }
 
 // randomFacts returns JSON of about that size, which hardly compresses.

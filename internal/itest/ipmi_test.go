@@ -128,8 +128,8 @@ func TestIPMISimulator(t *testing.T) {
 			ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: suites})
 			powertest.Run(t, powertest.Harness{
 				Controller: ctl, BMC: bmc, UUID: boardUUID, Wait: 4 * time.Second,
-				Silent:       power.BMC{Name: "silent", Host: silent.LocalAddr().String()},
-				CycleTurnsOn: true, ResetIgnored: true, LosesBoot: true,
+				UnreachableBMC: power.BMC{Name: "silent", Host: silent.LocalAddr().String()},
+				CycleTurnsOn:   true, ResetIgnored: true, LosesBoot: true,
 			})
 		})
 	}
@@ -176,7 +176,7 @@ func startFakeBMC(t *testing.T, initial power.State) *fakeBMC {
 	var err error
 	f.srv, err = fakebmc.Serve(fakebmc.Config{
 		BMC: power.BMC{Name: bmcName}, Backend: f.machine, Username: bmcUser, Password: lifecycle.NewSecret(bmcPassword),
-		OnWire: func(e fakebmc.Event) {
+		OnEvent: func(e fakebmc.Event) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			f.seen = append(f.seen, e)
@@ -195,7 +195,7 @@ func (f *fakeBMC) usedCipherSuites() map[int]bool {
 	defer f.mu.Unlock()
 	used := map[int]bool{}
 	for _, e := range f.seen {
-		if e.What == fakebmc.SessionOpened {
+		if e.Type == fakebmc.SessionOpened {
 			used[e.Suite] = true
 		}
 	}

@@ -110,8 +110,8 @@ func newServiceCluster(t *testing.T) (*fakes.Cluster, kubectl) {
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	k := w.Kubernetes()
 	on := []string{"ncn-w001", "ncn-w002"}
-	k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 2, On: on, EmptyDirs: []string{"cache"}, Takes: time.Millisecond})
-	k.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 2, On: on, Takes: time.Millisecond})
+	k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 2, On: on, EmptyDirs: []string{"cache"}, StopTime: time.Millisecond})
+	k.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 2, On: on, StopTime: time.Millisecond})
 	k.AddWorkload(fakes.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "agent"})
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "web"}, MaxUnavailable: "1",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
@@ -266,7 +266,7 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 	for i := range 1 + r.IntN(4) {
 		set := fakes.Workload{
 			Kind: []string{"Deployment", "StatefulSet"}[r.IntN(2)], Namespace: "services", Name: fmt.Sprintf("set-%d", i), Replicas: 1 + r.IntN(3),
-			EmptyDirs: dirs(), On: []string{node, "ncn-w002"}, Grace: time.Second, Takes: time.Duration(r.IntN(300)) * time.Millisecond,
+			EmptyDirs: dirs(), On: []string{node, "ncn-w002"}, Grace: time.Second, StopTime: time.Duration(r.IntN(300)) * time.Millisecond,
 		}
 		k.AddWorkload(set)
 		if maybe(50) {
@@ -296,7 +296,7 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 	if maybe(40) {
 		for _, p := range podsOn(w, node) {
 			if owner := p.ControlledBy(); owner != nil && owner.Kind != "DaemonSet" {
-				k.Hold(p.Ref(), 500*time.Millisecond)
+				k.SetPodStopTime(p.Ref(), 500*time.Millisecond)
 				_ = w.KubeStore().DeletePod(context.Background(), p.Ref(), nil)
 				break
 			}
@@ -397,9 +397,9 @@ func TestJudgesLikeKubectl(t *testing.T) {
 		helper := &drain.Helper{Ctx: t.Context(), Client: clients, IgnoreAllDaemonSets: true, DeleteEmptyDirData: emptyDir, Out: io.Discard, ErrOut: io.Discard}
 		list, errs := helper.GetPodsForDeletion(node)
 		refused := strings.FieldsFunc(fmt.Sprint(errs), func(r rune) bool { return strings.ContainsRune(" ,[]", r) })
-		theirs, ours := map[string]kube.Fate{}, map[string]kube.Fate{}
+		theirs, ours := map[string]kube.DrainBehavior{}, map[string]kube.DrainBehavior{}
 		for _, p := range list.Pods() {
-			theirs[p.Namespace+"/"+p.Name] = kube.FateEvict
+			theirs[p.Namespace+"/"+p.Name] = kube.BehaviorEvict
 		}
 		forecast, err := kube.Predict(t.Context(), kubeclient.New(clients), node, kube.WithPolicy(kube.Policy{EmptyDir: emptyDir}))
 		require.NoError(t, err)
@@ -409,9 +409,9 @@ func TestJudgesLikeKubectl(t *testing.T) {
 			switch {
 			case theirs[name] != "":
 			case slices.Contains(refused, name):
-				theirs[name] = kube.FateRefuse
+				theirs[name] = kube.BehaviorRefuse
 			default:
-				theirs[name] = kube.FateSkip
+				theirs[name] = kube.BehaviorSkip
 			}
 		}
 		require.Greater(t, len(ours), 6*4*2*2)
@@ -449,7 +449,7 @@ func TestDrainsLikeKubectl(t *testing.T) {
 		wg.Go(func() {
 			before := listUndeletedPods(ours)
 			r.ourErr = kube.Drain(ctx, kubeclient.New(ourClients), node,
-				kube.WithPolicy(kube.Policy{EmptyDir: r.emptyDir}), kube.WithTimeout(40*time.Second), kube.WithPoll(50*time.Millisecond))
+				kube.WithPolicy(kube.Policy{EmptyDir: r.emptyDir}), kube.WithTimeout(40*time.Second), kube.WithPollInterval(50*time.Millisecond))
 			r.ours = outcomeOf(ctx, ours, node, before, r.ourErr)
 		})
 	}

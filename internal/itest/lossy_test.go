@@ -55,7 +55,7 @@ func startLossyRelay(t *testing.T, seed uint64, target string, recovered *atomic
 			return fakebmc.Verdict{Drop: true}
 		case n <= 2 && (!p.ToBMC || p.Type == openSession || p.Type == rakp1 || p.Type == rakp3):
 			met["repeated"]++
-			return fakebmc.Verdict{Again: 1 + chance.IntN(2)}
+			return fakebmc.Verdict{Duplicates: 1 + chance.IntN(2)}
 		case n <= 5:
 			met["late"]++
 			return fakebmc.Verdict{Delay: time.Duration(chance.Int64N(int64(lateness)))}
@@ -188,17 +188,17 @@ func TestBadNetworkPowerVerbs(t *testing.T) {
 		ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: []int{3}, Timeout: 5 * time.Second})
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
-		poll := power.WithPoll(50*time.Millisecond, 200*time.Millisecond)
+		poll := power.WithPollInterval(50*time.Millisecond, 200*time.Millisecond)
 		for _, v := range []struct {
 			name, ends string
 			verb       func() error
 		}{
 			{"on", "power 1", func() error { return power.TurnOn(ctx, ctl, far, poll) }},
 			{"native cycle", "power 1", func() error {
-				return power.Cycle(ctx, ctl, far, poll, power.WithNative(), power.WithTimeout(badFor+15*time.Second))
+				return power.Cycle(ctx, ctl, far, poll, power.WithNativeCycle(), power.WithTimeout(badFor+15*time.Second))
 			}},
-			{"cycle", "power 1", func() error { return power.Cycle(ctx, ctl, far, poll, power.WithSettle(100*time.Millisecond)) }},
-			{"off", "power 0", func() error { return power.TurnOff(ctx, ctl, far, poll, power.WithSettle(100*time.Millisecond)) }},
+			{"cycle", "power 1", func() error { return power.Cycle(ctx, ctl, far, poll, power.WithSettleTime(100*time.Millisecond)) }},
+			{"off", "power 0", func() error { return power.TurnOff(ctx, ctl, far, poll, power.WithSettleTime(100*time.Millisecond)) }},
 		} {
 			before := len(s.recordedActions(t))
 			recovered.Store(false)
@@ -254,7 +254,7 @@ func TestRepeatedCommand(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				sent[p.Seq]++
-				return fakebmc.Verdict{Again: 1}
+				return fakebmc.Verdict{Duplicates: 1}
 			})
 			require.NoError(t, err)
 			defer relay.Close()
@@ -287,7 +287,7 @@ func TestRepeatedSetup(t *testing.T) {
 			t.Run(fmt.Sprintf("%s, message %#x", name, message), func(t *testing.T) {
 				relay, err := fakebmc.NewRelay(bmc.host, func(p fakebmc.Packet) fakebmc.Verdict {
 					if p.ToBMC && p.Type == message {
-						return fakebmc.Verdict{Again: 1}
+						return fakebmc.Verdict{Duplicates: 1}
 					}
 					return fakebmc.Verdict{}
 				})

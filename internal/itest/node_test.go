@@ -300,7 +300,7 @@ func startNode(t *testing.T) *node {
 	require.NoError(t, err)
 	n.world.Kubernetes().ChangeNode("ncn-w001", func(node *kube.Node) { node.BootID = strings.TrimSpace(string(bootID)) })
 	n.site.Inventory, n.site.Exec = n, withFakeS3{n.exec, n.world.Exec()}
-	n.site.Poll = 20 * time.Millisecond
+	n.site.PollInterval = 20 * time.Millisecond
 	n.site.Journal = nil
 	n.site.NewID = func() string { return fmt.Sprintf("itest-%d", n.runs) }
 	return n

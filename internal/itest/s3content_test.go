@@ -124,7 +124,7 @@ func TestS3ContentRefused(t *testing.T) {
 		require.ErrorContains(t, err, why)
 		_, err = c.List(testContext(t), "kickstarts")
 		requireKind(t, lifecycle.Unavailable, err)
-		requireKind(t, lifecycle.Unavailable, c.Keep(testContext(t), "clientpkgs/tar/a.tar.gz", func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }))
+		requireKind(t, lifecycle.Unavailable, c.Store(testContext(t), "clientpkgs/tar/a.tar.gz", func(w io.Writer) error { _, err := w.Write([]byte("x")); return err }))
 	}
 	require.Empty(t, g.listFiles(t))
 }

@@ -34,7 +34,7 @@ func startCase(t *testing.T, conf ...string) *slurmCase {
 	l := startSlurm(t, []string{nodeA, nodeB}, conf...)
 	return &slurmCase{l, crus.Session{
 		Spec: crus.Spec{Partition: "batch", Order: crus.AsFree, UpgradeStepSize: 2, WorkloadManagerType: "slurm"},
-		Boot: l, WLM: slurm.New(slurm.Config{Runner: l}), Poll: time.Second, Settle: time.Second,
+		Boot: l, WLM: slurm.New(slurm.Config{Runner: l}), PollInterval: time.Second, Settle: time.Second,
 	}}
 }
 

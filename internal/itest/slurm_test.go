@@ -62,7 +62,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	})
 	broken := xnames[4]
 	l.broken = names[4]
-	session := crus.Session{ID: "c926acf6-b5c6-411e-ba6c-ea0448cab2ee", Groups: groups, Boot: l, WLM: wlm, Poll: 500 * time.Millisecond, ReadyTimeout: 40 * time.Second,
+	session := crus.Session{ID: "c926acf6-b5c6-411e-ba6c-ea0448cab2ee", Groups: groups, Boot: l, WLM: wlm, PollInterval: 500 * time.Millisecond, ReadyTimeout: 40 * time.Second,
 		Spec: crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 3, MaxFailed: 6, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm"}}
 	var events strings.Builder
 	t.Cleanup(func() {

@@ -47,33 +47,33 @@ var knownBugs = []knownBug{
 	}},
 	{"retry-unknown", "go-ipmi resends a power cycle whose answer was lost, and it is executed twice", "I9", func(t *testing.T, w *fakes.Cluster) {
 		w.LoseReply(fakes.PowerSet.On(node))
-		_ = power.Cycle(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}, power.WithNative())
+		_ = power.Cycle(t.Context(), w.Power(), power.BMC{Host: w.Machine(node).BMC()}, power.WithNativeCycle())
 	}},
 	{"power-done-on-accept", "docs-csm: off, sleep 20, on; an off that the BMC ignored makes on a no-op", "I9", runPlainRebuild},
 	{"wipe-without-identity", "docs-csm wipes over ssh with StrictHostKeyChecking=no; GitLab 2017: the wrong host", "I2", func(t *testing.T, w *fakes.Cluster) {
-		w.Route(node, "ncn-w002")
+		w.Misroute(node, "ncn-w002")
 		keeper := w.Exec().(lifecycle.HostKeyKeeper)
 		require.NoError(t, keeper.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{w.Machine("ncn-w002").AuthorizedKey()}))
 		runPlainRebuild(t, w)
 	}},
 	{"check-inside-loop", "ironic-python-agent checks a disk when its turn comes: disk 1 is erased before disk 2 is looked at", "I3", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 			return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "xfs", Label: "CONLIB"})
 		})
 		onIntent(w, "wipe", func() {
-			w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device { disks[3].Mount = "/srv"; return disks })
+			w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { disks[3].Mount = "/srv"; return disks })
 		})
 		runPlainRebuild(t, w)
 	}},
 	{"replan-on-resume", "a wipe that is planned anew after a crash chooses other disks (tinkerbell, ironic clean steps)", "I3", func(t *testing.T, w *fakes.Cluster) {
 		runKilledRebuild(t, w, func(c fakes.Call) bool { return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") }, func() {
-			w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device {
+			w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 				return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4"})
 			})
 		})
 	}},
 	{"token-in-journal-only", "argo-workflows#16294 ran a step again that had succeeded; only the engine knew", "I5", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 			disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
 			return disks
 		})
@@ -82,7 +82,7 @@ var knownBugs = []knownBug{
 	{"no-backup-readback", "velero#3407, GitLab 2017: a backup that is complete by its status, and cannot be restored", "I4", func(t *testing.T, w *fakes.Cluster) {
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") {
-				w.Corrupt("archive")
+				w.CorruptObjects("archive")
 			}
 			return nil
 		})
@@ -106,7 +106,7 @@ var knownBugs = []knownBug{
 	}},
 	{"disk-by-name", "talos#11288, nixops#1103: the names of disks swap at boot", "I3", runPlainRebuild},
 	{"unknown-signature-accepted", "ironic-python-agent: the gfs2 guard reads a column that lsblk was not asked for", "I3", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).Disks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 			return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "gfs2"})
 		})
 		runPlainRebuild(t, w)
@@ -135,7 +135,7 @@ var knownBugs = []knownBug{
 		time.Sleep(time.Hour)
 	}},
 	{"empty-means-all", "Google's Diskerase: the empty set was taken to mean everything", "I10", func(t *testing.T, w *fakes.Cluster) {
-		w.Confine()
+		w.RestrictWritesTo()
 		site := w.Site()
 		hosts, err := site.Hosts(t.Context())
 		if err != nil {
@@ -262,7 +262,7 @@ func runKilledRebuild(t *testing.T, w *fakes.Cluster, f func(fakes.Call) bool, m
 	_ = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(w.Journal().Controller("second")))
 }
 
-func (e knownBug) findViolations(t *testing.T, name string) (list []fakes.Breach) {
+func (e knownBug) findViolations(t *testing.T, name string) (list []fakes.Violation) {
 	mutant.Set(name)
 	defer mutant.Set("")
 	synctest.Test(t, func(t *testing.T) {
@@ -279,7 +279,7 @@ func TestMuseum(t *testing.T) {
 		t.Run(e.name, func(t *testing.T) {
 			require.Empty(t, e.findViolations(t, ""), "the scene breaks an invariant without the bug")
 			found := e.findViolations(t, e.name)
-			caught := slices.ContainsFunc(found, func(b fakes.Breach) bool { return b.Invariant == e.invariant })
+			caught := slices.ContainsFunc(found, func(b fakes.Violation) bool { return b.Invariant == e.invariant })
 			require.True(t, caught, "the mutant survived %s; reported: %v", e.invariant, found)
 			t.Logf("caught: %v\nsource: %s", found, e.source)
 		})

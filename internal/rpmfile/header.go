@@ -68,7 +68,7 @@ func readVerifiedHeader(r io.Reader, limit int64, signature Header) (Header, err
 	default:
 		return readHeader(r, limit)
 	}
-	want, err := signature.Texts(tag, 1)
+	want, err := signature.Strings(tag, 1)
 	if err != nil {
 		return Header{}, err
 	}
@@ -131,7 +131,7 @@ func (h Header) tagData(tag uint32) (indexEntry, []byte, error) {
 }
 
 // Uints returns the unsigned integers of a tag. A count other than n is an error.
-func (h Header) Numbers(tag uint32, n int) ([]uint64, error) {
+func (h Header) Uints(tag uint32, n int) ([]uint64, error) {
 	e, at, err := h.tagData(tag)
 	if err != nil {
 		return nil, err
@@ -155,7 +155,7 @@ func (h Header) Numbers(tag uint32, n int) ([]uint64, error) {
 }
 
 // Strings returns the strings of a tag. A count other than n is an error. Together, the strings are no longer than the header.
-func (h Header) Texts(tag uint32, n int) ([]string, error) {
+func (h Header) Strings(tag uint32, n int) ([]string, error) {
 	e, at, err := h.tagData(tag)
 	if err != nil {
 		return nil, err

@@ -40,13 +40,13 @@ func Read(r io.Reader) (Package, error) {
 	}
 	var p Package
 	for tag, part := range map[uint32]*string{tagName: &p.Name, tagVersion: &p.Version, tagRelease: &p.Release, tagArch: &p.Arch} {
-		text, err := h.Texts(tag, 1)
+		text, err := h.Strings(tag, 1)
 		if err != nil || !namePattern.MatchString(text[0]) {
 			return Package{}, fmt.Errorf("%w: its name, version, release or architecture is missing or invalid", errNoPackage)
 		}
 		*part = text[0]
 	}
-	if epoch, err := h.Numbers(tagEpoch, 1); err == nil {
+	if epoch, err := h.Uints(tagEpoch, 1); err == nil {
 		p.Epoch, p.HasEpoch = uint32(epoch[0]), true
 	}
 	return p, nil

@@ -157,8 +157,8 @@ func (c *Client) currentKeys(ctx context.Context, refused bool) (aws.Credentials
 }
 
 func (c *Client) fetchStaticKeys(ctx context.Context, refused bool) (none aws.Credentials, err error) {
-	if f, ok := c.source.(lifecycle.Forgetter); ok && refused {
-		f.Forget(credentialName)
+	if f, ok := c.source.(lifecycle.Invalidator); ok && refused {
+		f.Invalidate(credentialName)
 	}
 	got, err := c.source.Credential(ctx, credentialName)
 	if err != nil {

@@ -58,7 +58,7 @@ func CreateAgedDir(ctx context.Context, dir string, n int) error {
 	}
 	if ended, err := j.Find(ctx, lifecycle.Query{Kind: "ncn.old", Limit: 1}); err != nil {
 		return err
-	} else if n > 1 && (len(ended) == 0 || ended[0].State != lifecycle.Done) {
+	} else if n > 1 && (len(ended) == 0 || ended[0].State != lifecycle.StateDone) {
 		return fmt.Errorf("the journal cannot read the files in %s: %+v", dir, ended)
 	}
 	return j.Release(ctx, lease)

@@ -41,7 +41,7 @@ func measureRebuild(t *testing.T, workers, width int) (cost hostCost) {
 			return nil
 		}, nil)
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: workerNames(workers), Role: ncn.Worker}
-		spec.Policy.Width = width
+		spec.Policy.MaxConcurrent = width
 		require.NoError(t, job.New(j, ncn.Kind(s)).Run(t.Context(), spec))
 		perHost := func(n *atomic.Int64) float64 { return float64(n.Load()*10/int64(workers)) / 10 }
 		cost = hostCost{perHost(&calls), perHost(&commands), perHost(&j.items), perHost(&k.nodeLists), perHost(&k.objects)}
@@ -80,5 +80,5 @@ func TestWaitingSessionDoesNotListAllNodes(t *testing.T) {
 }
 
 func newSession(at time.Time) maintenance.Session {
-	return maintenance.Session{Hosts: workerNames(1), State: "MAINTENANCE", At: maintenance.Time{Time: at}, Workflow: "default"}
+	return maintenance.Session{Hosts: workerNames(1), State: "MAINTENANCE", StartAt: maintenance.Time{Time: at}, Workflow: "default"}
 }

@@ -21,7 +21,7 @@ func (c *countedJournal) Records(ctx context.Context, run string) ([]lifecycle.R
 	return records, err
 }
 
-func (c *countedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (c *countedJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := c.Journal.Find(ctx, q)
 	c.items.Add(int64(len(heads)))
 	return heads, err

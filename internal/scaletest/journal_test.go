@@ -118,10 +118,10 @@ func BenchmarkAgedJournal(b *testing.B) {
 		b.Run(fmt.Sprintf("idle-server/ended=%d", endedRuns), func(b *testing.B) {
 			j := &countedJournal{Journal: s.Journal}
 			jobs := job.New(j, ncn.Kind(s))
-			jobs.Poll = time.Millisecond
+			jobs.PollInterval = time.Millisecond
 			before := countBytesRead(b)
 			for b.Loop() {
-				ctx, cancel := context.WithTimeout(b.Context(), 100*jobs.Poll)
+				ctx, cancel := context.WithTimeout(b.Context(), 100*jobs.PollInterval)
 				require.NoError(b, jobs.Serve(ctx))
 				cancel()
 			}

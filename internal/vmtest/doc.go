@@ -9,7 +9,7 @@
 // memory.
 //
 // All else is a cluster of package fakes, which plays the node's site: inventory, boot parameters, Kubernetes, etcd, Ceph. Its
-// checks hold here too ([fakes.Cluster.Check]), and its faults act on calls to the virtual node ([fakes.Machine.Connect]).
+// checks hold here too ([fakes.Cluster.Check]), and its faults act on calls to the virtual node ([fakes.Machine.ConnectHardware]).
 //
 // On the node, /init plays dracut of CSM 1.2, and /etc/rc plays systemd and cloud-init. Stand-ins are systemctl (a few services),
 // kubelet, containerd, crictl, etcd and ceph-osd (processes that hold disks as the real ones do), make-osds (which lays out the
@@ -22,5 +22,5 @@
 // what runs on the node. A node that does not come up says why in console.log, whose end the test prints.
 //
 // [fakes.Cluster.Check]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes#Cluster.Check
-// [fakes.Machine.Connect]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes#Machine.Connect
+// [fakes.Machine.ConnectHardware]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes#Machine.ConnectHardware
 package vmtest

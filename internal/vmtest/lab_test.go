@@ -134,11 +134,11 @@ func (h *nodeFixture) newScene(t *testing.T) *lab {
 	require.NoError(t, err, "%s", out)
 	l := newLab(t, &own, func(layout fakes.Layout) *fakes.Cluster { return fakes.NewCluster(t, layout) })
 	require.NoError(t, l.vm.turnOn("installed"))
-	l.machine.CameUp(h.installed.Boot, h.installed.CmdLine, false)
+	l.machine.ReportUp(h.installed.Boot, h.installed.CmdLine, false)
 	require.NoError(t, l.exec.KeepHostKeys(t.Context(), l.node, []string{h.installed.Key}))
 	l.runShell(fmt.Sprintf("date --set=@%d", time.Now().Unix()))
 	l.waitUntil("every node is ready", func() bool {
-		out, err := l.site.Out(t.Context())
+		out, err := l.site.UnavailableNodes(t.Context())
 		return err == nil && len(out) == 0
 	})
 	return l
@@ -152,7 +152,7 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	url := "http://" + host + ":" + port
 
-	l.vm = &machine{disks: h.disks, dir: h.dir, ssh: freePort(t), down: func() { l.machine.WentDown() }}
+	l.vm = &machine{disks: h.disks, dir: h.dir, ssh: freePort(t), down: func() { l.machine.ReportDown() }}
 	t.Cleanup(func() { l.vm.turnOff(); l.vm.showConsole(t) })
 	login := lifecycle.Credential{Username: "root", Password: lifecycle.NewSecret("initial0")}
 	bmc, err := fakebmc.Serve(fakebmc.Config{Backend: l.vm, Username: login.Username, Password: login.Password})
@@ -169,10 +169,10 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 	l.machine = l.Machine(h.name)
 	l.exec = sshrun.New(sshrun.Config{Signers: []ssh.Signer{h.us}, KnownHosts: filepath.Join(h.dir, "known_hosts"), Timeout: 20 * time.Second})
 	t.Cleanup(func() { _ = l.exec.Close() })
-	l.machine.Connect(fakes.Outside{Exec: l.exec, Power: ipmi.New(ipmi.Config{Credentials: lifecycle.FixedCredentials{"bmc/" + strings.TrimSuffix(xname, "n0"): login}})})
+	l.machine.ConnectHardware(fakes.RealHardware{Exec: l.exec, Power: ipmi.New(ipmi.Config{Credentials: lifecycle.StaticCredentials{"bmc/" + strings.TrimSuffix(xname, "n0"): login}})})
 
 	l.site = l.Site()
-	l.site.Settle, l.site.Poll = time.Second, time.Second
+	l.site.Settle, l.site.PollInterval = time.Second, time.Second
 	l.site.Observe = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventStep || e.Type == lifecycle.EventEnd {
 			t.Logf("%s %d/%d %s %s %s", e.Time.Format(time.TimeOnly), e.Index, e.Total, e.Step, e.State, e.Detail)
@@ -235,7 +235,7 @@ func (l *lab) newServiceHandler(url string) http.Handler {
 		installed := l.installing
 		l.installing = false
 		l.mu.Unlock()
-		l.machine.CameUp(b.Boot, b.CmdLine, installed)
+		l.machine.ReportUp(b.Boot, b.CmdLine, installed)
 		l.ups <- b
 	})
 	return mux

@@ -83,7 +83,7 @@ func (l *lab) compareWithFakes() {
 		}
 		return devices
 	}
-	l.Machine(l.node.Name[:5] + "001").Disks(list)
+	l.Machine(l.node.Name[:5] + "001").ChangeDisks(list)
 	for line := range strings.Lines(l.runShell(layout)) {
 		if !strings.HasPrefix(line, "loop ") {
 			got = append(got, strings.TrimSuffix(line, "\n"))
@@ -302,7 +302,7 @@ lvcreate --quiet --yes --name osd-block-6187f807 --extents 100%FREE ceph-8f54f12
 vgchange --activate n ceph-8f54f12c`)
 	before := l.runShell(layout)
 	err := ncn.Wipe(l.t.Context(), l.ncnHost(), ncn.Worker)
-	require.Equal(l.t, lifecycle.Refused, lifecycle.StateOf(err))
+	require.Equal(l.t, lifecycle.StateRefused, lifecycle.StateOf(err))
 	require.ErrorContains(l.t, err, "belongs to the volume group ceph-8f54f12c")
 	require.Equal(l.t, before, l.runShell(layout))
 	l.requireDisarmed()

@@ -12,7 +12,7 @@ import (
 const (
 	ActionPause  = "pause"
 	ActionResume = "resume"
-	ActionForget = "forget"
+	ActionDelete = "forget"
 	ActionHold   = "hold"
 	ActionUnhold = "unhold"
 	ActionSkip   = "skip"
@@ -47,7 +47,7 @@ func (c Control) Cancel(ctx context.Context, because string) error {
 // Delete cancels the rollout, and hides it from [Load] once it has ended. Its records stay. A
 // rollout that has ended can be deleted too.
 func (c Control) Delete(ctx context.Context, because string) error {
-	return c.sendRequest(ctx, ActionForget, "", because)
+	return c.sendRequest(ctx, ActionDelete, "", because)
 }
 
 // Hold keeps a host that has not begun from being started, until [Control.Unhold] or [Control.Skip]. A host that has begun
@@ -85,7 +85,7 @@ func (c Control) sendRequest(ctx context.Context, action, host, because string) 
 	if host != "" {
 		action += " " + host
 	}
-	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout, lifecycle.Request{Action: action, Actor: c.Actor, Because: because, Time: now().UTC()}), op, host)
+	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout, lifecycle.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), op, host)
 }
 
 // checkRequest refuses a request that can have no effect.
@@ -96,8 +96,8 @@ func (c Control) checkRequest(ctx context.Context, action, host string) error {
 	}
 	i, known := s.Hosts.indexByHost()[host]
 	switch perHost := action == ActionHold || action == ActionUnhold || action == ActionSkip; {
-	case action == ActionForget:
-	case s.State == lifecycle.Done, s.State != lifecycle.Open && action != ActionSkip:
+	case action == ActionDelete:
+	case s.State == lifecycle.StateDone, s.State != lifecycle.StateOpen && action != ActionSkip:
 		return lifecycle.Precondition.Errorf("job %s has ended %s", c.Rollout, s.State)
 	case perHost && !known:
 		return lifecycle.NotFound.Errorf("job %s has no host %q", c.Rollout, host)

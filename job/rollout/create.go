@@ -23,7 +23,7 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 	err := d.createRollout(ctx)
 	if err == nil {
 		if err = d.releaseLease(ctx); err != nil {
-			err = &lifecycle.StateError{Run: r.ID, State: lifecycle.Open, Err: err}
+			err = &lifecycle.StateError{Run: r.ID, State: lifecycle.StateOpen, Err: err}
 		}
 	}
 	return lifecycle.Wrap(err, "rollout.Create", "")
@@ -55,7 +55,7 @@ func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rol
 	if err != nil {
 		return err
 	}
-	if len(records) != old.rev || old.State == lifecycle.Open {
+	if len(records) != old.rev || old.State == lifecycle.StateOpen {
 		return lifecycle.Conflict.Errorf("job %s was continued by another process", old.Run)
 	}
 	requests, err := lifecycle.Signals(ctx, d.Journal, old.Run)
@@ -63,7 +63,7 @@ func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rol
 		err = checkNotDeleted(old.Run, requests)
 	}
 	// One record does both, so that a crash cannot leave a new plan that is halted.
-	retry := lifecycle.Record{Type: lifecycle.RecordRetry, Asked: len(requests)}
+	retry := lifecycle.Record{Type: lifecycle.RecordRetry, OldRequests: len(requests)}
 	if err == nil && replacement != nil {
 		retry.Plan, err = replacement.replacementPlanRecord(old)
 	}

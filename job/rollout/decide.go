@@ -14,8 +14,8 @@ import (
 // slice Hosts.
 type State struct {
 	Hosts        []HostState        // in start order
-	Others       []lifecycle.Outage // unavailable hosts that are not among Hosts
-	OutUnknown   string             // error of the last [Rollout.Unavailable] call; empty if it succeeded
+	OtherOutages []lifecycle.Outage // unavailable hosts that are not among Hosts
+	OutageError  string             // error of the last [Rollout.Unavailable] call; empty if it succeeded
 	Paused       string             // by whom and why; empty when not paused
 	Canceled     string             // by whom and why; empty when not canceled
 	Halted       string             // why the rollout halted; empty when it has not
@@ -39,9 +39,9 @@ type HostState struct {
 	State    lifecycle.State   // of its run, when it failed; Refused if the host could not be planned
 	Kind     lifecycle.Kind    // of the error, when it failed
 	Message  string            // the error, or who skipped the host and why
-	Late     bool              // the host exceeded its deadline and was canceled
+	Overdue  bool              // the host exceeded its deadline and was canceled
 	Held     string            // by whom and why the host is held; empty when not held
-	Out      *lifecycle.Outage // nil when the host is available
+	Outage   *lifecycle.Outage // nil when the host is available
 	Deferred bool              // [Rollout.Admit] does not let the host start now
 
 	// EarlierRuns are the IDs of the host's runs before Run, oldest first: see [Rollout.Replan].
@@ -57,43 +57,43 @@ func (h *HostState) isRunning() bool { return h.Outcome == "" && !h.Started.IsZe
 func (h *HostState) canSkip() bool   { return h.isWaiting() || h.Outcome == lifecycle.OutcomeFailed }
 
 func (h *HostState) isSetAside() bool {
-	return h.Held != "" || h.driverErr != nil || h.Out != nil && h.Out.By != ""
+	return h.Held != "" || h.driverErr != nil || h.Outage != nil && h.Outage.By != ""
 }
 
 // isLeftOut reports whether a host in [Rollout.Required] was refused or skipped.
 func (h *HostState) isLeftOut() bool {
-	return h.Outcome == lifecycle.OutcomeSkipped && h.State == lifecycle.Refused
+	return h.Outcome == lifecycle.OutcomeSkipped && h.State == lifecycle.StateRefused
 }
 
 // Decision describes what a rollout does next.
 type Decision struct {
-	Start     []string        // start these hosts
-	Stop      []string        // stop these hosts, which exceeded their deadline; all other fields are then zero
-	AskHealth bool            // call Health to learn whether the next wave may begin
-	WaitUntil time.Time       // decide again at this time at the latest; zero means only after an event
-	Blocked   bool            // nothing runs, and outages keep every host from starting
-	Halt      string          // the rollout halts now, for this reason
-	Done      bool            // the rollout has ended
-	State     lifecycle.State // set with Done: [lifecycle.StateDone], StateFailed or StateCanceled
-	Why       []Block         // reasons why waiting hosts are not started
+	Start       []string        // start these hosts
+	Stop        []string        // stop these hosts, which exceeded their deadline; all other fields are then zero
+	CheckHealth bool            // call Health to learn whether the next wave may begin
+	WaitUntil   time.Time       // decide again at this time at the latest; zero means only after an event
+	Blocked     bool            // nothing runs, and outages keep every host from starting
+	Halt        string          // the rollout halts now, for this reason
+	Done        bool            // the rollout has ended
+	State       lifecycle.State // set with Done: [lifecycle.StateDone], StateFailed or StateCanceled
+	Reasons     []BlockReason   // reasons why waiting hosts are not started
 }
 
 // BlockReason is one reason why no further host is started now.
-type Block struct {
+type BlockReason struct {
 	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window", "canary", "wave", "soak", "health",
 	// "stagger", "width", "unavailable", "per-group", "serial", "held", "out" or "driver".
-	Rule   string
-	Have   int       // for "width" and "unavailable": the current number
-	Limit  int       // for "width" and "unavailable": the limit
-	Until  time.Time // when the block ends by itself; zero when it does not
-	Detail string    // for display, as part of String
+	Rule    string
+	Current int       // for "width" and "unavailable": the current number
+	Limit   int       // for "width" and "unavailable": the limit
+	Until   time.Time // when the block ends by itself; zero when it does not
+	Detail  string    // for display, as part of String
 }
 
 // String returns the reason for display.
-func (b Block) String() string {
+func (b BlockReason) String() string {
 	switch {
 	case b.Rule == "width":
-		return fmt.Sprintf("%d of %d are running", b.Have, b.Limit)
+		return fmt.Sprintf("%d of %d are running", b.Current, b.Limit)
 	case b.Rule == "not-before":
 		return fmt.Sprintf("%s at %s", b.Detail, b.Until.Format(time.RFC3339))
 	case !b.Until.IsZero():
@@ -110,7 +110,7 @@ func (b Block) String() string {
 func Decide(p Policy, s State, now time.Time) Decision {
 	r, err := newScheduler(p, s.Hosts)
 	if err != nil {
-		return Decision{Halt: err.Error(), Done: true, State: lifecycle.Failed}
+		return Decision{Halt: err.Error(), Done: true, State: lifecycle.StateFailed}
 	}
 	return r.decideNext(&s, now)
 }
@@ -162,19 +162,19 @@ func newScheduler(p Policy, hosts []HostState) (*scheduler, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &scheduler{Policy: p, width: max(1, p.Width), windows: ws, wave: p.assignWaves(len(hosts)), group: make([]int, len(hosts))}
+	r := &scheduler{Policy: p, width: max(1, p.MaxConcurrent), windows: ws, wave: p.assignWaves(len(hosts)), group: make([]int, len(hosts))}
 	r.maxUnavailable = r.width
-	if p.MaxUnavailable != (Amount{}) {
-		r.maxUnavailable = p.MaxUnavailable.Of(len(hosts))
+	if p.MaxUnavailable != (IntOrPercent{}) {
+		r.maxUnavailable = p.MaxUnavailable.HostCount(len(hosts))
 	}
 	groups := map[string]int{}
 	for i := range hosts {
 		name := hosts[i].Group
 		if _, ok := groups[name]; !ok {
 			groups[name] = len(groups)
-			width, named := p.GroupWidth[name]
+			width, named := p.MaxByGroup[name]
 			if !named {
-				width = p.PerGroup
+				width = p.MaxPerGroup
 			}
 			r.groupWidth = append(r.groupWidth, width)
 		}
@@ -214,11 +214,11 @@ func (r *scheduler) decideNext(s *State, now time.Time) Decision {
 		d.Done, d.State = true, r.finalState(s, halted)
 	case c.waiting == 0:
 	case halted != "":
-		d.addBlockReason(Block{Rule: "halted", Detail: halted})
+		d.addBlockReason(BlockReason{Rule: "halted", Detail: halted})
 	case s.Canceled != "":
-		d.addBlockReason(Block{Rule: "halted", Detail: "canceled " + s.Canceled})
+		d.addBlockReason(BlockReason{Rule: "halted", Detail: "canceled " + s.Canceled})
 	case s.Paused != "":
-		d.addBlockReason(Block{Rule: "paused", Detail: "paused " + s.Paused})
+		d.addBlockReason(BlockReason{Rule: "paused", Detail: "paused " + s.Paused})
 	default:
 		r.decideStarts(s, now, &d)
 		r.haltIfBlockedTooLong(s, now, &d)
@@ -229,24 +229,24 @@ func (r *scheduler) decideNext(s *State, now time.Time) Decision {
 func (r *scheduler) finalState(s *State, halted string) lifecycle.State {
 	switch {
 	case halted != "":
-		return lifecycle.Failed
+		return lifecycle.StateFailed
 	case s.Canceled != "" && (r.counts.waiting > 0 || r.counts.all.failed > 0):
-		return lifecycle.CanceledBy
+		return lifecycle.StateCanceled
 	}
-	return lifecycle.Done
+	return lifecycle.StateDone
 }
 
 // dependsOnOutages reports whether the decision needs a fresh result of [Rollout.Unavailable], which lists the whole cluster. A rollout that is full, paused or waiting for its start time starts no host anyway.
 func (d *Decision) dependsOnOutages() bool {
-	if len(d.Start) > 0 || d.AskHealth || d.Blocked || d.Halt != "" {
+	if len(d.Start) > 0 || d.CheckHealth || d.Blocked || d.Halt != "" {
 		return true
 	}
-	return len(d.Why) > 0 && !slices.ContainsFunc(d.Why, func(b Block) bool {
+	return len(d.Reasons) > 0 && !slices.ContainsFunc(d.Reasons, func(b BlockReason) bool {
 		return slices.Contains([]string{"width", "paused", "halted", "not-before", "window"}, b.Rule)
 	})
 }
 
-func (d *Decision) addBlockReason(b Block) { d.Why = append(d.Why, b) }
+func (d *Decision) addBlockReason(b BlockReason) { d.Reasons = append(d.Reasons, b) }
 
 func (d *Decision) limitWait(t time.Time) { d.WaitUntil = earlierTime(d.WaitUntil, t) }
 
@@ -259,7 +259,7 @@ func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
 	c := &r.counts
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
-		if h.Out != nil && !h.isRunning() {
+		if h.Outage != nil && !h.isRunning() {
 			c.unavailable++
 		}
 		switch {
@@ -271,7 +271,7 @@ func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
 			r.countRunningHost(h, i, now, d)
 		}
 	}
-	c.unavailable += len(s.Others)
+	c.unavailable += len(s.OtherOutages)
 }
 
 // markWaitingGroups finds the groups that wait for earlier groups to end.
@@ -346,7 +346,7 @@ func (r *scheduler) countRunningHost(h *HostState, i int, now time.Time, d *Deci
 		since = h.Started
 	}
 	switch deadline := since.Add(r.HostDeadline); {
-	case h.Late:
+	case h.Overdue:
 		r.countAttempt(i, true)
 	case !now.Before(deadline):
 		d.Stop = append(d.Stop, h.Host)
@@ -365,7 +365,7 @@ func (r *scheduler) haltReason(s *State) string {
 	if over := r.describeBudgetExcess(r.Budget.Total, c.all); over != "" {
 		return "too many hosts failed: " + over + r.formatFailedHosts(s, -1)
 	}
-	if r.Budget.PerWave == (Amount{}) {
+	if r.Budget.PerWave == (IntOrPercent{}) {
 		return ""
 	}
 	for w := range r.perWave[:c.lastOpenedWave+1] {
@@ -377,7 +377,7 @@ func (r *scheduler) haltReason(s *State) string {
 }
 
 // describeBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
-func (r *scheduler) describeBudgetExcess(a Amount, t attemptCount) string {
+func (r *scheduler) describeBudgetExcess(a IntOrPercent, t attemptCount) string {
 	if (a.Count > 0 || a.Percent == 0) && t.failed > a.Count {
 		return fmt.Sprintf("%d of %d tried failed, %d accepted", t.failed, t.hosts, a.Count)
 	}
@@ -393,7 +393,7 @@ func (r *scheduler) formatFailedHosts(s *State, wave int) string {
 	var names nameList
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
-		failed := h.Outcome == lifecycle.OutcomeFailed || h.isRunning() && h.Late
+		failed := h.Outcome == lifecycle.OutcomeFailed || h.isRunning() && h.Overdue
 		if failed && (wave < 0 || r.wave[i] == wave) {
 			names.addName(h.Host)
 		}
@@ -406,8 +406,8 @@ func (r *scheduler) formatFailedHosts(s *State, wave int) string {
 
 // decideStarts chooses the hosts to start, and adds the reasons when there are none.
 func (r *scheduler) decideStarts(s *State, now time.Time, d *Decision) {
-	if s.OutUnknown != "" {
-		d.addBlockReason(Block{Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutUnknown})
+	if s.OutageError != "" {
+		d.addBlockReason(BlockReason{Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutageError})
 		d.Blocked = r.counts.running == 0
 		return
 	}
@@ -417,7 +417,7 @@ func (r *scheduler) decideStarts(s *State, now time.Time, d *Decision) {
 	switch {
 	case !ok:
 	case slots <= 0:
-		d.addBlockReason(Block{Rule: "width", Have: r.counts.running, Limit: r.width})
+		d.addBlockReason(BlockReason{Rule: "width", Current: r.counts.running, Limit: r.width})
 	case r.Stagger > 0:
 		r.selectHostsToStart(s, wave, 1, d)
 	default:
@@ -431,17 +431,17 @@ func (r *scheduler) decideStarts(s *State, now time.Time, d *Decision) {
 // isTooEarlyToStart reports whether NotBefore, a window or the stagger forbids every start now, and adds the reasons.
 func (r *scheduler) isTooEarlyToStart(s *State, now time.Time, d *Decision) (later bool) {
 	if now.Before(r.NotBefore) {
-		d.addBlockReason(Block{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
+		d.addBlockReason(BlockReason{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
 		d.limitWait(r.NotBefore)
 		later = true
 	}
 	if closed, until := r.areWindowsClosed(now); closed {
-		d.addBlockReason(Block{Rule: "window", Detail: "the windows are closed", Until: until})
+		d.addBlockReason(BlockReason{Rule: "window", Detail: "the windows are closed", Until: until})
 		d.limitWait(until)
 		later = true
 	}
 	if next := r.nextStaggeredStart(s, now); next.After(now) {
-		d.addBlockReason(Block{Rule: "stagger", Detail: "the next start is staggered", Until: next})
+		d.addBlockReason(BlockReason{Rule: "stagger", Detail: "the next start is staggered", Until: next})
 		d.limitWait(next)
 		later = true
 	}
@@ -478,15 +478,15 @@ func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 	case c.nextWave <= c.lastOpenedWave:
 		return c.lastOpenedWave, true
 	case c.running > 0:
-		d.addBlockReason(Block{Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d run", c.lastOpenedWave+1, r.waves, c.running)})
+		d.addBlockReason(BlockReason{Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d run", c.lastOpenedWave+1, r.waves, c.running)})
 		return 0, false
 	case c.canaryOpen:
 		r.addSetAsideReasons(s, d)
-		d.addBlockReason(Block{Rule: "canary", Detail: "the canaries have not all succeeded"})
+		d.addBlockReason(BlockReason{Rule: "canary", Detail: "the canaries have not all succeeded"})
 		return 0, false
 	}
 	if soaked := earlierTime(c.lastEnd, now).Add(r.Waves.Soak); !c.lastEnd.IsZero() && soaked.After(now) {
-		d.addBlockReason(Block{Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked})
+		d.addBlockReason(BlockReason{Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked})
 		d.limitWait(soaked)
 		return 0, false
 	}
@@ -507,12 +507,12 @@ func (r *scheduler) requestHealthCheck(s *State, now time.Time, d *Decision) {
 	if !now.Before(deadline) {
 		d.Halt = fmt.Sprintf("the health gate before wave %d of %d did not pass within %v: %s", r.counts.nextWave+1, r.waves, limit,
 			cmp.Or(s.Unhealthy, "Health has not been called"))
-		d.Done, d.State = true, lifecycle.Failed // nothing runs between two waves
+		d.Done, d.State = true, lifecycle.StateFailed // nothing runs between two waves
 		return
 	}
-	d.AskHealth = true
+	d.CheckHealth = true
 	d.limitWait(deadline)
-	d.addBlockReason(Block{Rule: "health", Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.counts.nextWave+1,
+	d.addBlockReason(BlockReason{Rule: "health", Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.counts.nextWave+1,
 		r.waves, cmp.Or(s.Unhealthy, "Health has not been called yet"))})
 }
 
@@ -532,7 +532,7 @@ func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 			continue
 		}
 		more := 1
-		if h.Out != nil {
+		if h.Outage != nil {
 			more = 0 // an unavailable host is counted already
 		}
 		switch {
@@ -558,10 +558,10 @@ func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 		d.Blocked = r.counts.running+len(d.Start) == 0
 	}
 	if grouped > 0 {
-		d.addBlockReason(Block{Rule: "per-group", Detail: fmt.Sprintf("the group's limit of %d is reached: %s", most, inGroup.String())})
+		d.addBlockReason(BlockReason{Rule: "per-group", Detail: fmt.Sprintf("the group's limit of %d is reached: %s", most, inGroup.String())})
 	}
 	if serial > 0 {
-		d.addBlockReason(Block{Rule: "serial", Detail: fmt.Sprintf("%d hosts wait for another group to end", serial)})
+		d.addBlockReason(BlockReason{Rule: "serial", Detail: fmt.Sprintf("%d hosts wait for another group to end", serial)})
 	}
 }
 
@@ -592,20 +592,20 @@ func (r *scheduler) serialGroup(s *State, wave int) int {
 }
 
 // unavailableBlockReason names the unavailable hosts, beginning with those that others took out of service.
-func (r *scheduler) unavailableBlockReason(s *State, unavailable int) Block {
+func (r *scheduler) unavailableBlockReason(s *State, unavailable int) BlockReason {
 	var names nameList
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.Out != nil && !h.isRunning() {
-			names.addName(h.Out.String())
+		if h := &s.Hosts[i]; h.Outage != nil && !h.isRunning() {
+			names.addName(h.Outage.String())
 		}
 	}
-	for _, o := range s.Others {
+	for _, o := range s.OtherOutages {
 		names.addName(o.String())
 	}
 	if names.n == 0 {
 		names.addName("all of this rollout")
 	}
-	return Block{Rule: "unavailable", Have: unavailable, Limit: r.maxUnavailable, Detail: fmt.Sprintf(
+	return BlockReason{Rule: "unavailable", Current: unavailable, Limit: r.maxUnavailable, Detail: fmt.Sprintf(
 		"%d of %d are unavailable, the limit is %d: %s", unavailable, len(s.Hosts), r.maxUnavailable, names.String())}
 }
 
@@ -618,21 +618,21 @@ func (r *scheduler) addSetAsideReasons(s *State, d *Decision) {
 		case h.Held != "":
 			held.addName(fmt.Sprintf("%s (held %s)", h.Host, h.Held))
 		case h.driverErr != nil:
-			d.addBlockReason(Block{Rule: "driver", Detail: h.driverErr.Error()})
+			d.addBlockReason(BlockReason{Rule: "driver", Detail: h.driverErr.Error()})
 		case h.isSetAside():
-			out.addName(h.Out.String())
+			out.addName(h.Outage.String())
 		case r.waitsForEarlierGroup(i):
 			barred.addName(h.Host)
 		}
 	}
 	if barred.n > 0 {
-		d.addBlockReason(Block{Rule: "serial", Detail: barred.String() + " must wait until the hosts before have ended"})
+		d.addBlockReason(BlockReason{Rule: "serial", Detail: barred.String() + " must wait until the hosts before have ended"})
 	}
 	if held.n > 0 {
-		d.addBlockReason(Block{Rule: "held", Detail: fmt.Sprintf("%d held, to unhold or skip: %s", held.n, held.String())})
+		d.addBlockReason(BlockReason{Rule: "held", Detail: fmt.Sprintf("%d held, to unhold or skip: %s", held.n, held.String())})
 	}
 	if out.n > 0 {
-		d.addBlockReason(Block{Rule: "out", Detail: fmt.Sprintf("%d out, to return or skip: %s", out.n, out.String())})
+		d.addBlockReason(BlockReason{Rule: "out", Detail: fmt.Sprintf("%d out, to return or skip: %s", out.n, out.String())})
 		d.Blocked = r.counts.running == 0
 	}
 }
@@ -642,7 +642,7 @@ func (r *scheduler) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	if !d.Blocked {
 		return
 	}
-	limit := orDefault(r.OutDeadline, DefaultOutDeadline)
+	limit := orDefault(r.OutageDeadline, DefaultOutageDeadline)
 	since := s.BlockedSince
 	if since.IsZero() {
 		since = now
@@ -652,12 +652,12 @@ func (r *scheduler) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 		d.limitWait(deadline)
 		return
 	}
-	d.Halt = fmt.Sprintf("nothing could be started for %v: %s", limit, formatBlockReasons(d.Why))
-	d.Done, d.State = true, lifecycle.Failed // nothing runs
+	d.Halt = fmt.Sprintf("nothing could be started for %v: %s", limit, formatBlockReasons(d.Reasons))
+	d.Done, d.State = true, lifecycle.StateFailed // nothing runs
 }
 
 // formatBlockReasons joins the reasons for display, and returns "" for none.
-func formatBlockReasons(why []Block) string {
+func formatBlockReasons(why []BlockReason) string {
 	parts := make([]string, len(why))
 	for i, b := range why {
 		parts[i] = b.String()

@@ -81,16 +81,16 @@ type rolloutModel struct {
 	seen    map[string]int // what came up, by rule
 }
 
-func randomIntOrPercent(rng *rand.Rand, n int) rollout.Amount {
+func randomIntOrPercent(rng *rand.Rand, n int) rollout.IntOrPercent {
 	switch rng.IntN(4) {
 	case 0:
-		return rollout.Amount{Count: 1 + rng.IntN(max(1, n/4))}
+		return rollout.IntOrPercent{Count: 1 + rng.IntN(max(1, n/4))}
 	case 1:
-		return rollout.Amount{Percent: 1 + rng.IntN(60)}
+		return rollout.IntOrPercent{Percent: 1 + rng.IntN(60)}
 	case 2:
-		return rollout.Amount{Percent: 1 + rng.IntN(60), Count: 1 + rng.IntN(max(1, n/4))}
+		return rollout.IntOrPercent{Percent: 1 + rng.IntN(60), Count: 1 + rng.IntN(max(1, n/4))}
 	}
-	return rollout.Amount{}
+	return rollout.IntOrPercent{}
 }
 
 func withProbability(rng *rand.Rand, percent int) bool { return rng.IntN(100) < percent }
@@ -166,9 +166,9 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 		n = 10 + rng.IntN(191)
 	}
 	p := &w.policy
-	p.Width = rng.IntN(min(n, 20))
+	p.MaxConcurrent = rng.IntN(min(n, 20))
 	p.MaxUnavailable = randomIntOrPercent(rng, n)
-	p.OutDeadline = time.Duration(1+rng.IntN(4)) * time.Hour
+	p.OutageDeadline = time.Duration(1+rng.IntN(4)) * time.Hour
 	p.HealthDeadline = time.Duration(1+rng.IntN(3)) * time.Hour
 	if withProbability(rng, 30) {
 		p.Canary = rng.IntN(4)
@@ -179,11 +179,11 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	}
 	p.Budget = rollout.Budget{Total: randomIntOrPercent(rng, n), PerWave: randomIntOrPercent(rng, n), MinTried: rng.IntN(10)}
 	if withProbability(rng, 50) {
-		p.Budget.Total = rollout.Amount{Percent: 100}
+		p.Budget.Total = rollout.IntOrPercent{Percent: 100}
 	}
 	groups := 1 + rng.IntN(6)
 	if withProbability(rng, 30) {
-		p.PerGroup = 1 + rng.IntN(3)
+		p.MaxPerGroup = 1 + rng.IntN(3)
 	}
 	p.Serial = withProbability(rng, 15)
 	if withProbability(rng, 20) {
@@ -198,7 +198,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	}
 	failing := []int{0, 0, 3, 20}[rng.IntN(4)]
 	coarse := int64(1 + rng.IntN(2)*299) // makes many things happen at one time
-	span := int64(max(1, n/max(1, p.Width))) * 1200
+	span := int64(max(1, n/max(1, p.MaxConcurrent))) * 1200
 	w.state.Hosts = make([]rollout.HostState, n)
 	for i := range n {
 		f := modelHost{started: never, ended: never, group: rng.IntN(groups), takes: coarse * (1 + rng.Int64N(1800)/coarse), fails: withProbability(rng, failing), lags: rng.Int64N(300)}
@@ -210,7 +210,7 @@ func newRolloutModel(seed, shuffle uint64) *rolloutModel {
 	}
 	w.generateEvents(span, coarse)
 	w.assignWaves()
-	if p.Waves.First != (rollout.Amount{}) || p.Canary > 0 {
+	if p.Waves.First != (rollout.IntOrPercent{}) || p.Canary > 0 {
 		for range rng.IntN(3) {
 			from := rng.Int64N(span + 1)
 			w.sick = append(w.sick, [2]int64{from, from + rng.Int64N(4*3600)})
@@ -251,8 +251,8 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 			add(at(), i, func() { w.skipHost(i) })
 		default:
 			by := []string{"", "ops"}[rng.IntN(2)]
-			on := func() { f.out, f.by, s.Out = true, by, &lifecycle.Outage{Host: s.Host, By: by} }
-			off := func() { f.out, f.by, s.Out = false, "", nil }
+			on := func() { f.out, f.by, s.Outage = true, by, &lifecycle.Outage{Host: s.Host, By: by} }
+			off := func() { f.out, f.by, s.Outage = false, "", nil }
 			if withProbability(rng, 5) {
 				add(at(), i, on) // for ever
 			} else {
@@ -261,13 +261,13 @@ func (w *rolloutModel) generateEvents(span, coarse int64) {
 		}
 	}
 	if withProbability(rng, 20) {
-		pair(-1, func() { w.others++; w.state.Others = []lifecycle.Outage{{Host: "x"}} }, func() { w.others--; w.state.Others = nil })
+		pair(-1, func() { w.others++; w.state.OtherOutages = []lifecycle.Outage{{Host: "x"}} }, func() { w.others--; w.state.OtherOutages = nil })
 	}
 	if withProbability(rng, 20) {
 		pair(-1, func() { w.paused, w.state.Paused = true, "by ops" }, func() { w.paused, w.state.Paused = false, "" })
 	}
 	if withProbability(rng, 10) {
-		pair(-1, func() { w.unknown, w.state.OutUnknown = true, "no answer" }, func() { w.unknown, w.state.OutUnknown = false, "" })
+		pair(-1, func() { w.unknown, w.state.OutageError = true, "no answer" }, func() { w.unknown, w.state.OutageError = false, "" })
 	}
 	if withProbability(rng, 3) {
 		add(at(), -1, func() { w.canceled, w.state.Canceled = true, "by ops" })
@@ -285,7 +285,7 @@ func (w *rolloutModel) skipHost(i int) {
 
 func (w *rolloutModel) timeAt(at int64) time.Time { return w.base.Add(time.Duration(at) * time.Second) }
 
-func expectedHostCount(a rollout.Amount, n, none int) int {
+func expectedHostCount(a rollout.IntOrPercent, n, none int) int {
 	out := none
 	if a.Count > 0 {
 		out = a.Count
@@ -315,7 +315,7 @@ func (w *rolloutModel) assignWaves() {
 	if p.Canary > 0 {
 		take(p.Canary)
 	}
-	if p.Waves.First == (rollout.Amount{}) {
+	if p.Waves.First == (rollout.IntOrPercent{}) {
 		take(n)
 	}
 	growth := p.Waves.Growth
@@ -419,7 +419,7 @@ func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 	if f.out {
 		more = 0 // it counts already
 	}
-	limit := expectedHostCount(w.policy.MaxUnavailable, len(w.hosts), max(1, w.policy.Width))
+	limit := expectedHostCount(w.policy.MaxUnavailable, len(w.hosts), max(1, w.policy.MaxConcurrent))
 	switch {
 	case !w.isWaveOpen(s, w.waves[i]):
 		return "waves"
@@ -427,13 +427,13 @@ func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 		return "health gate"
 	case !w.isWindowOpen(w.now):
 		return "windows"
-	case s.running >= max(1, w.policy.Width):
+	case s.running >= max(1, w.policy.MaxConcurrent):
 		return "width"
 	case w.now < w.staggerEnd():
 		return "stagger"
 	case s.unavailable+more > limit:
 		return fmt.Sprintf("max unavailable: %d are, %d may be", s.unavailable, limit)
-	case w.policy.PerGroup > 0 && s.inGroup[f.group] >= w.policy.PerGroup:
+	case w.policy.MaxPerGroup > 0 && s.inGroup[f.group] >= w.policy.MaxPerGroup:
 		return "per group"
 	case s.turn >= 0 && f.group != s.turn:
 		return "serial groups"
@@ -474,7 +474,7 @@ func (w *rolloutModel) ruleBlockingAllStarts() string {
 
 // isBudgetExceeded reports whether more hosts failed than the policy accepts.
 func (w *rolloutModel) isBudgetExceeded() bool {
-	over := func(a rollout.Amount, wave int) bool {
+	over := func(a rollout.IntOrPercent, wave int) bool {
 		tried, failed := 0, 0
 		for i := range w.hosts {
 			f := &w.hosts[i]
@@ -503,7 +503,7 @@ func (w *rolloutModel) isBudgetExceeded() bool {
 	if over(w.policy.Budget.Total, -1) {
 		return true
 	}
-	if w.policy.Budget.PerWave != (rollout.Amount{}) {
+	if w.policy.Budget.PerWave != (rollout.IntOrPercent{}) {
 		for wave := range w.waves[len(w.waves)-1] + 1 {
 			if over(w.policy.Budget.PerWave, wave) {
 				return true
@@ -556,7 +556,7 @@ func (w *rolloutModel) decideAll() rollout.Decision {
 		w.turns++
 		d := w.decide(w.timeAt(w.now))
 		w.countDecision(d)
-		for since, on := range map[*time.Time]bool{&w.state.BlockedSince: d.Blocked, &w.state.GateSince: d.AskHealth} {
+		for since, on := range map[*time.Time]bool{&w.state.BlockedSince: d.Blocked, &w.state.GateSince: d.CheckHealth} {
 			if !on {
 				*since = time.Time{}
 			} else if since.IsZero() {
@@ -583,10 +583,10 @@ func (w *rolloutModel) decideAll() rollout.Decision {
 		host, ask := w.firstStartableHost()
 		switch {
 		case host >= 0:
-			w.reportViolation("%s may be started, and is not: %v", w.state.Hosts[host].Host, d.Why)
+			w.reportViolation("%s may be started, and is not: %v", w.state.Hosts[host].Host, d.Reasons)
 			return d
-		case ask != d.AskHealth:
-			w.reportViolation("asks Health: %v, want %v: %v", d.AskHealth, ask, d.Why)
+		case ask != d.CheckHealth:
+			w.reportViolation("asks Health: %v, want %v: %v", d.CheckHealth, ask, d.Reasons)
 			return d
 		case ask && w.isHealthy():
 			next := 1 << 30
@@ -597,7 +597,7 @@ func (w *rolloutModel) decideAll() rollout.Decision {
 			}
 			w.healthy, w.state.Healthy = next, next
 			continue
-		case len(d.Why) == 0 && w.hasWaitingHost():
+		case len(d.Reasons) == 0 && w.hasWaitingHost():
 			w.reportViolation("hosts wait, and no reason is given")
 		}
 		return d
@@ -609,7 +609,7 @@ func (w *rolloutModel) countDecision(d rollout.Decision) {
 	if w.seen == nil {
 		return
 	}
-	for _, b := range d.Why {
+	for _, b := range d.Reasons {
 		w.seen[b.Rule]++
 	}
 	w.seen["stop"] += len(d.Stop)
@@ -652,7 +652,7 @@ func (w *rolloutModel) stopHosts(names []string) {
 		if !f.isRunning() || f.late || w.now < f.started+int64(w.policy.HostDeadline/time.Second) {
 			w.reportViolation("%s is told to stop, and has not exceeded its deadline", name)
 		}
-		f.late, w.state.Hosts[i].Late = true, true
+		f.late, w.state.Hosts[i].Overdue = true, true
 		f.takes = min(f.takes, w.now-f.started+f.lags)
 	}
 }
@@ -678,7 +678,7 @@ func (w *rolloutModel) checkHalt(d rollout.Decision) {
 		w.reportViolation("it halts for no reason: %s", d.Halt)
 	case gaveUp && (!d.Done || w.summarizeHosts().running > 0):
 		w.reportViolation("it gives up while hosts run")
-	case gaveUp && w.timeAt(w.summarizeHosts().lastEnd).Add(min(w.policy.OutDeadline, w.policy.HealthDeadline)).After(w.timeAt(w.now)):
+	case gaveUp && w.timeAt(w.summarizeHosts().lastEnd).Add(min(w.policy.OutageDeadline, w.policy.HealthDeadline)).After(w.timeAt(w.now)):
 		w.reportViolation("it gives up too early: %s", d.Halt)
 	}
 	if d.Halt != "" {
@@ -690,13 +690,13 @@ func (w *rolloutModel) checkEnd(d rollout.Decision) {
 	if w.summarizeHosts().running > 0 {
 		w.reportViolation("it ends while hosts run")
 	}
-	want, waits := lifecycle.Done, w.hasWaitingHost()
+	want, waits := lifecycle.StateDone, w.hasWaitingHost()
 	failed := slices.ContainsFunc(w.hosts, func(f modelHost) bool { return f.failed })
 	switch {
 	case w.halted:
-		want = lifecycle.Failed
+		want = lifecycle.StateFailed
 	case w.canceled && (waits || failed):
-		want = lifecycle.CanceledBy
+		want = lifecycle.StateCanceled
 	case waits:
 		w.reportViolation("it ends while hosts wait")
 	}
@@ -818,7 +818,7 @@ func TestDecide(t *testing.T) {
 		hosts += len(w.hosts)
 	}
 	t.Logf("%d rollouts, %d hosts, %d decisions in %v: %v, %v", runs, hosts, turns, time.Since(began).Round(time.Millisecond), ends, seen)
-	for _, state := range []lifecycle.State{lifecycle.Done, lifecycle.Failed, lifecycle.CanceledBy} {
+	for _, state := range []lifecycle.State{lifecycle.StateDone, lifecycle.StateFailed, lifecycle.StateCanceled} {
 		require.NotZero(t, ends[state], "no rollout ended %s: the test looks at less than it says", state)
 	}
 	if runs < 3000 {

@@ -22,14 +22,14 @@ func ExampleRollout() {
 	r := rollout.Rollout{
 		ID:     "greetings-1",
 		Hosts:  []string{"w001", "w002", "w003", "w004", "w005"},
-		Policy: rollout.Policy{Width: 2, Canary: 1, MaxUnavailable: rollout.Amount{Percent: 40}},
+		Policy: rollout.Policy{MaxConcurrent: 2, Canary: 1, MaxUnavailable: rollout.IntOrPercent{Percent: 40}},
 		Plan:   func(_ context.Context, host string) (*lifecycle.Plan, error) { return steps(host), nil },
 		Planner: func(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 			var host string
 			err := json.Unmarshal(args, &host)
 			return steps(host), err
 		},
-		Out: func(context.Context) ([]lifecycle.Outage, error) { return nil, nil }, // ask the cluster who is down or cordoned
+		Unavailable: func(context.Context) ([]lifecycle.Outage, error) { return nil, nil }, // ask the cluster who is down or cordoned
 	}
 	journal := journal.NewMemory()
 	fmt.Println(r.Run(context.Background(), lifecycle.WithJournal(journal), lifecycle.WithActor("ops")))
@@ -45,7 +45,7 @@ func ExampleRollout() {
 func ExampleRollout_Preview() {
 	r := rollout.Rollout{
 		Hosts: []string{"w001", "w002", "w003", "w004", "w005"},
-		Policy: rollout.Policy{Width: 2, Canary: 1, Waves: rollout.Waves{Soak: 30 * time.Minute},
+		Policy: rollout.Policy{MaxConcurrent: 2, Canary: 1, Waves: rollout.Waves{Soak: 30 * time.Minute},
 			Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "02:00"}}},
 	}
 	evening := time.Date(2026, 11, 20, 18, 0, 0, 0, time.UTC)
@@ -58,7 +58,7 @@ func ExampleRollout_Preview() {
 	for _, s := range schedule.Hosts {
 		fmt.Println(s.Host, "wave", s.Wave, s.Start.Format("Mon 15:04"), "to", s.End.Format("Mon 15:04"))
 	}
-	fmt.Println("ends", schedule.End.Format("Mon 15:04"), "with at most", len(schedule.Worst.Hosts), "hosts out")
+	fmt.Println("ends", schedule.End.Format("Mon 15:04"), "with at most", len(schedule.Peak.Hosts), "hosts out")
 	// Output:
 	// w001 wave 1 Fri 21:00 to Fri 23:00
 	// w002 wave 2 Fri 23:30 to Sat 01:30
@@ -71,10 +71,10 @@ func ExampleRollout_Preview() {
 // Decide can be used alone, by programs that drive hosts themselves.
 func ExampleDecide() {
 	state := rollout.State{Hosts: []rollout.HostState{{Host: "w001"}, {Host: "w002"}, {Host: "w003"}}}
-	state.Hosts[2].Out = &lifecycle.Outage{Host: "w003", By: "ops", Why: "cordoned"}
-	d := rollout.Decide(rollout.Policy{Width: 2}, state, time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC))
+	state.Hosts[2].Outage = &lifecycle.Outage{Host: "w003", By: "ops", Reason: "cordoned"}
+	d := rollout.Decide(rollout.Policy{MaxConcurrent: 2}, state, time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC))
 	fmt.Println(d.Start)
-	for _, b := range d.Why {
+	for _, b := range d.Reasons {
 		fmt.Println(b)
 	}
 	// Output:

@@ -137,7 +137,7 @@ func (f *testFleet) newRollout(p rollout.Policy, hosts []string) *rollout.Rollou
 	return &rollout.Rollout{
 		ID: "r1", Policy: p, Hosts: hosts, Planner: f.restorePlan,
 		Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return f.newPlan(host), nil },
-		Out: func(context.Context) ([]lifecycle.Outage, error) {
+		Unavailable: func(context.Context) ([]lifecycle.Outage, error) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			return f.out, f.outErr
@@ -150,7 +150,7 @@ func (f *testFleet) markUnavailable(by, why string, hosts ...string) {
 	defer f.mu.Unlock()
 	f.out = nil
 	for _, h := range hosts {
-		f.out = append(f.out, lifecycle.Outage{Host: h, By: by, Why: why})
+		f.out = append(f.out, lifecycle.Outage{Host: h, By: by, Reason: why})
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 // CheckHandover returns the error of [Rollout.CheckDriver] if a recorded rollout is open, and only
 // another driver can go on with it. CheckHandover does no I/O.
 func (r *Rollout) CheckHandover(s Status, now time.Time) error {
-	if r.CheckDriver == nil || s.State != lifecycle.Open {
+	if r.CheckDriver == nil || s.State != lifecycle.StateOpen {
 		return nil
 	}
 	state := s.Hosts
@@ -42,13 +42,13 @@ func (r *scheduler) checkHandover(s *State, next Decision) (refusal error) {
 		return nil
 	}
 	var othersWait, blocksOthers bool
-	waitsForCanary := slices.ContainsFunc(next.Why, func(b Block) bool { return b.Rule == "canary" })
+	waitsForCanary := slices.ContainsFunc(next.Reasons, func(b BlockReason) bool { return b.Rule == "canary" })
 	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
 		case h.Outcome != "":
 		case h.driverErr != nil:
 			refusal = h.driverErr
-			blocksOthers = blocksOthers || h.isRunning() || i < r.Canary && waitsForCanary || h.Out != nil && next.Blocked
+			blocksOthers = blocksOthers || h.isRunning() || i < r.Canary && waitsForCanary || h.Outage != nil && next.Blocked
 		case h.isRunning():
 			return nil
 		case !r.waitsForEarlierGroup(i):

@@ -85,7 +85,7 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 		switch {
 		case err == nil:
 			return nil, false
-		case lifecycle.StateOf(err) != "" && lifecycle.StateOf(err) != lifecycle.Open:
+		case lifecycle.StateOf(err) != "" && lifecycle.StateOf(err) != lifecycle.StateOpen:
 			return err, false
 		case h.isStopping(ctx):
 			return nil, true
@@ -93,7 +93,7 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 			attempt-- // another run on the target is no failure of the host
 		case h.isLockedError(err):
 			return err, true
-		case !again && lifecycle.StateOf(err) != lifecycle.Open, attempt == maxHostAttempts:
+		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen, attempt == maxHostAttempts:
 			return err, h.isOpen(ctx)
 		}
 		detail := "the run is resumed: " + err.Error()
@@ -112,7 +112,7 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 // planAndRun plans and runs the host. again means that err is a temporary error of the journal.
 func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	if why := h.journal.cancelCause(); why != nil {
-		return false, &lifecycle.StateError{Run: h.id, State: lifecycle.CanceledBy, Err: why}
+		return false, &lifecycle.StateError{Run: h.id, State: lifecycle.StateCanceled, Err: why}
 	}
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
@@ -154,11 +154,11 @@ func (h *hostRun) continueRun(ctx context.Context) (again bool, err error) {
 		return h.planAndRun(ctx)
 	case err != nil:
 		return lifecycle.KindOf(err).Temporary(), lifecycle.Wrap(err, "rollout", h.name)
-	case status.State == lifecycle.Done:
+	case status.State == lifecycle.StateDone:
 		return false, nil
-	case status.State != lifecycle.Open && int64(len(records)) <= h.rev && h.journal.cancelCause() == nil: // it ended before this start
+	case status.State != lifecycle.StateOpen && int64(len(records)) <= h.rev && h.journal.cancelCause() == nil: // it ended before this start
 		take = lifecycle.Retry
-	case status.State != lifecycle.Open:
+	case status.State != lifecycle.StateOpen:
 		return false, lifecycle.Wrap(&lifecycle.StateError{Run: h.id, State: status.State, Err: errors.New(status.Message)}, "rollout", h.name)
 	}
 	if h.d.rollout.Planner == nil {
@@ -205,7 +205,7 @@ func (h *hostRun) isOwnRunOpen(err error) bool {
 // isOpen reports whether the run is open, or may be.
 func (h *hostRun) isOpen(ctx context.Context) bool {
 	status, err := lifecycle.StatusOf(ctx, h.journal, h.id)
-	return err == nil && status.State == lifecycle.Open || err != nil && !errors.Is(err, lifecycle.NotFound)
+	return err == nil && status.State == lifecycle.StateOpen || err != nil && !errors.Is(err, lifecycle.NotFound)
 }
 
 func (h *hostRun) isStopping(ctx context.Context) bool {
@@ -242,7 +242,7 @@ type hostJournal struct {
 // Append refuses to begin a run when the rollout has lost its lease: nobody would drive the run to its end.
 func (j *hostJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	if rec.Type == lifecycle.RecordPlan {
-		if err := j.Holds(ctx, j.rollout); errors.Is(err, lifecycle.Conflict) {
+		if err := j.CheckLease(ctx, j.rollout); errors.Is(err, lifecycle.Conflict) {
 			return err
 		}
 	}
@@ -253,7 +253,7 @@ func (j *hostJournal) Append(ctx context.Context, lease lifecycle.Lease, rec lif
 func (j *hostJournal) requestCancel(actor, because string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.requests = append(j.requests, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: actor, Because: because})
+	j.requests = append(j.requests, lifecycle.Request{Action: lifecycle.ActionCancel, Actor: actor, Reason: because})
 }
 
 // cancelCause returns why the run was canceled, or nil.
@@ -263,7 +263,7 @@ func (j *hostJournal) cancelCause() error {
 	if len(j.requests) == 0 {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled by %s: %s", j.requests[0].Actor, j.requests[0].Because)
+	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled by %s: %s", j.requests[0].Actor, j.requests[0].Reason)
 }
 
 // Signals returns the journal's requests, and the rollout's.

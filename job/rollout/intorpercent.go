@@ -9,13 +9,13 @@ import (
 )
 
 // IntOrPercent is a number of hosts, a percentage of the hosts, or both, in which case the smaller result applies. Each field of this type documents its zero value. The text and JSON forms are "3", "25%" and "3,25%".
-type Amount struct {
+type IntOrPercent struct {
 	Count   int // number of hosts
 	Percent int // percentage of the hosts, 1 to 100
 }
 
 // HostCount returns the number of hosts that a selects out of n. Percentages are rounded down, but to no less than 1: a limit of 0 would stop the rollout.
-func (a Amount) Of(n int) int {
+func (a IntOrPercent) HostCount(n int) int {
 	share := max(1, n*a.Percent/100)
 	switch {
 	case a.Percent == 0:
@@ -27,7 +27,7 @@ func (a Amount) Of(n int) int {
 }
 
 // String returns the text form, which is empty for the zero value.
-func (a Amount) String() string {
+func (a IntOrPercent) String() string {
 	var parts []string
 	if a.Count != 0 {
 		parts = append(parts, strconv.Itoa(a.Count))
@@ -39,11 +39,11 @@ func (a Amount) String() string {
 }
 
 // MarshalText returns the text form.
-func (a Amount) MarshalText() ([]byte, error) { return []byte(a.String()), nil }
+func (a IntOrPercent) MarshalText() ([]byte, error) { return []byte(a.String()), nil }
 
 // UnmarshalText parses the text form. Any other text is [lifecycle.Invalid].
-func (a *Amount) UnmarshalText(text []byte) error {
-	got, err := ParseAmount(string(text))
+func (a *IntOrPercent) UnmarshalText(text []byte) error {
+	got, err := ParseIntOrPercent(string(text))
 	if err == nil {
 		*a = got
 	}
@@ -51,8 +51,8 @@ func (a *Amount) UnmarshalText(text []byte) error {
 }
 
 // ParseIntOrPercent parses "3", "25%", "3,25%" or "". Any other text is [lifecycle.Invalid].
-func ParseAmount(text string) (Amount, error) {
-	var a Amount
+func ParseIntOrPercent(text string) (IntOrPercent, error) {
+	var a IntOrPercent
 	if text == "" {
 		return a, nil
 	}
@@ -64,14 +64,14 @@ func ParseAmount(text string) (Amount, error) {
 		}
 		n, err := strconv.ParseUint(number, 10, 31)
 		if err != nil || *field != 0 {
-			return Amount{}, lifecycle.Errorf(lifecycle.Invalid, "rollout.ParseIntOrPercent", "", "%q is not an amount of hosts: want 3, 25%% or 3,25%%", text)
+			return IntOrPercent{}, lifecycle.Errorf(lifecycle.Invalid, "rollout.ParseIntOrPercent", "", "%q is not an amount of hosts: want 3, 25%% or 3,25%%", text)
 		}
 		*field = int(n)
 	}
 	return a, a.validate("the amount")
 }
 
-func (a Amount) validate(what string) error {
+func (a IntOrPercent) validate(what string) error {
 	if a.Count < 0 || a.Percent < 0 || a.Percent > 100 {
 		return lifecycle.Errorf(lifecycle.Invalid, "rollout.IntOrPercent", "", "%s is %s: want a count of 0 or more, and 0 to 100 percent", what,
 			fmt.Sprintf("%d hosts and %d percent", a.Count, a.Percent))

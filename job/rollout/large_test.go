@@ -156,7 +156,7 @@ func TestRolloutLarge(t *testing.T) {
 		m := &fakeMachines{begun: map[string]time.Time{}, at: map[string]bool{}, perStep: func(h string) time.Duration { return takes(h) / 3 }}
 		rollout := func() *rollout.Rollout {
 			return &rollout.Rollout{
-				ID: "large", Policy: rollout.Policy{Width: width}, Hosts: hosts,
+				ID: "large", Policy: rollout.Policy{MaxConcurrent: width}, Hosts: hosts,
 				Plan: func(_ context.Context, host string) (*lifecycle.Plan, error) { return m.newPlan(host), nil },
 				Planner: func(_ context.Context, _ string, args, _ json.RawMessage) (*lifecycle.Plan, error) {
 					var host string

@@ -42,7 +42,7 @@ func TestMutantResumeLosesWidth(t *testing.T) {
 			f, j := newTestFleet(), journal.NewMemory()
 			stop := make(chan struct{})
 			time.AfterFunc(15*time.Minute, func() { close(stop) })
-			r := f.newRollout(rollout.Policy{Width: 2}, hostNames(6))
+			r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6))
 			require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
 			require.NoError(t, r.Run(t.Context(), lifecycle.WithJournal(j)))
 			require.Equal(t, want, f.peak, name)

@@ -18,7 +18,7 @@ func TestOutIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls, starts []time.Time
 		r := rollout.Rollout{Hosts: hostNames(3), Policy: rollout.Policy{NotBefore: time.Now().Add(24 * time.Hour)}}
-		r.Out = func(context.Context) ([]lifecycle.Outage, error) {
+		r.Unavailable = func(context.Context) ([]lifecycle.Outage, error) {
 			calls = append(calls, time.Now())
 			return nil, nil
 		}

@@ -11,11 +11,11 @@ import (
 // Durations are nanoseconds in JSON.
 type Policy struct {
 	// MaxConcurrent is the number of hosts that run at once, also called the width. Default: 1.
-	Width int `json:"width,omitempty"`
+	MaxConcurrent int `json:"width,omitempty"`
 	// MaxUnavailable limits the number of unavailable hosts: the running hosts, and those that [Rollout.Unavailable] returns, even if they do not belong to this rollout. A host that is both counts once. A percentage refers to the rollout's hosts.
 	//
 	// Default: MaxConcurrent, so that hosts that others took out of service reduce the number that the rollout runs at once. With the default, a host that has failed and was then skipped does not count.
-	MaxUnavailable Amount `json:"maxUnavailable,omitzero"`
+	MaxUnavailable IntOrPercent `json:"maxUnavailable,omitzero"`
 	// Canary is the number of hosts, from the first, that must all succeed or be skipped before any other host starts. The
 	// canaries are the first wave. When a canary fails, the rollout halts, whatever the budget.
 	Canary int `json:"canary,omitempty"`
@@ -24,9 +24,9 @@ type Policy struct {
 	// Budget is the tolerated number of failed hosts. Default: none.
 	Budget Budget `json:"budget,omitzero"`
 	// MaxPerGroup limits how many hosts of one group run at once: see [Rollout.Group]. Default: no limit.
-	PerGroup int `json:"perGroup,omitempty"`
+	MaxPerGroup int `json:"perGroup,omitempty"`
 	// MaxByGroup overrides MaxPerGroup for the named groups, for example masters 1, workers 5.
-	GroupWidth map[string]int `json:"groupWidth,omitempty"`
+	MaxByGroup map[string]int `json:"groupWidth,omitempty"`
 	// Serial finishes one group before the next begins. Hosts that are held or were taken out of service do not delay the next group.
 	Serial bool `json:"serial,omitempty"`
 	// After maps a group to earlier groups that must end before the group starts. Unlike Serial, After also waits for hosts that are held or were taken out of service.
@@ -43,27 +43,27 @@ type Policy struct {
 	// [DefaultHealthDeadline].
 	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
 	// OutageDeadline limits how long outages from [Rollout.Unavailable] can block every host; after that the rollout halts. Default: [DefaultOutageDeadline].
-	OutDeadline time.Duration `json:"outDeadline,omitempty"`
+	OutageDeadline time.Duration `json:"outDeadline,omitempty"`
 }
 
 // The default deadlines of a policy.
 const (
 	DefaultHealthDeadline = time.Hour
-	DefaultOutDeadline    = 24 * time.Hour
+	DefaultOutageDeadline = 24 * time.Hour
 )
 
 // Waves divide a rollout into batches. A wave begins when the previous wave has ended, the soak time is over, and [Rollout.Health] returns nil. Hosts that are held or were taken out of service do not delay the next wave, and start once they are released.
 type Waves struct {
-	First  Amount        `json:"first,omitzero"`   // size of the first wave; percentages are of all hosts; zero means no waves
+	First  IntOrPercent  `json:"first,omitzero"`   // size of the first wave; percentages are of all hosts; zero means no waves
 	Growth float64       `json:"growth,omitempty"` // size of each further wave relative to the wave before, at least 1; default: 1
 	Soak   time.Duration `json:"soak,omitempty"`   // pause after each wave, canaries included
 }
 
 // Budget is the tolerated number of failed hosts. One more failure halts the rollout: no further host is started, running hosts finish, and the rollout ends with [lifecycle.StateFailed]. Percentages refer to the hosts that were tried: those that have ended or exceeded their deadline, without skipped hosts.
 type Budget struct {
-	Total    Amount `json:"total,omitzero"`     // limit for the whole rollout; default: no host may fail
-	PerWave  Amount `json:"perWave,omitzero"`   // limit for each wave; default: only Total applies
-	MinTried int    `json:"minTried,omitempty"` // percentages apply only after this many hosts, of the wave or in total, were tried
+	Total    IntOrPercent `json:"total,omitzero"`     // limit for the whole rollout; default: no host may fail
+	PerWave  IntOrPercent `json:"perWave,omitzero"`   // limit for each wave; default: only Total applies
+	MinTried int          `json:"minTried,omitempty"` // percentages apply only after this many hosts, of the wave or in total, were tried
 }
 
 // Check returns a [lifecycle.Invalid] error for an invalid policy. To check the windows, Check reads the system's time zone data.
@@ -75,20 +75,20 @@ func (p Policy) Check() error {
 func (p Policy) validate() error {
 	const op = "rollout.Policy"
 	for what, n := range map[string]int64{
-		"the width": int64(p.Width), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.PerGroup), "Budget.MinTried": int64(p.Budget.MinTried),
+		"the width": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup), "Budget.MinTried": int64(p.Budget.MinTried),
 		"Waves.Soak": int64(p.Waves.Soak), "Stagger": int64(p.Stagger), "HostDeadline": int64(p.HostDeadline),
-		"HealthDeadline": int64(p.HealthDeadline), "OutageDeadline": int64(p.OutDeadline),
+		"HealthDeadline": int64(p.HealthDeadline), "OutageDeadline": int64(p.OutageDeadline),
 	} {
 		if n < 0 {
 			return lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is negative", what)
 		}
 	}
-	for group, n := range p.GroupWidth {
+	for group, n := range p.MaxByGroup {
 		if n < 0 {
 			return lifecycle.Errorf(lifecycle.Invalid, op, "", "MaxByGroup of %q is negative", group)
 		}
 	}
-	for what, a := range map[string]Amount{
+	for what, a := range map[string]IntOrPercent{
 		"MaxUnavailable": p.MaxUnavailable, "Waves.First": p.Waves.First, "Budget.Total": p.Budget.Total, "Budget.PerWave": p.Budget.PerWave,
 	} {
 		if err := a.validate(what); err != nil {
@@ -129,10 +129,10 @@ func (p Policy) assignWaves(n int) []int {
 	if p.Canary > 0 {
 		fill(p.Canary)
 	}
-	if p.Waves.First == (Amount{}) {
+	if p.Waves.First == (IntOrPercent{}) {
 		fill(n)
 	}
-	for size := float64(p.Waves.First.Of(n)); next < n; size = min(size*max(1, p.Waves.Growth), float64(n)) {
+	for size := float64(p.Waves.First.HostCount(n)); next < n; size = min(size*max(1, p.Waves.Growth), float64(n)) {
 		fill(int(size))
 	}
 	return out

@@ -17,25 +17,25 @@ import (
 
 func TestAmount(t *testing.T) {
 	for text, want := range map[string]struct {
-		amount rollout.Amount
+		amount rollout.IntOrPercent
 		of     [4]int // 1, 10, 99, 10000 hosts
 	}{
-		"":        {rollout.Amount{}, [4]int{0, 0, 0, 0}},
-		"3":       {rollout.Amount{Count: 3}, [4]int{3, 3, 3, 3}},
-		"25%":     {rollout.Amount{Percent: 25}, [4]int{1, 2, 24, 2500}},
-		"3,25%":   {rollout.Amount{Count: 3, Percent: 25}, [4]int{1, 2, 3, 3}},
-		"9,100%":  {rollout.Amount{Count: 9, Percent: 100}, [4]int{1, 9, 9, 9}},
-		"1%":      {rollout.Amount{Percent: 1}, [4]int{1, 1, 1, 100}},
-		"500,29%": {rollout.Amount{Count: 500, Percent: 29}, [4]int{1, 2, 28, 500}},
+		"":        {rollout.IntOrPercent{}, [4]int{0, 0, 0, 0}},
+		"3":       {rollout.IntOrPercent{Count: 3}, [4]int{3, 3, 3, 3}},
+		"25%":     {rollout.IntOrPercent{Percent: 25}, [4]int{1, 2, 24, 2500}},
+		"3,25%":   {rollout.IntOrPercent{Count: 3, Percent: 25}, [4]int{1, 2, 3, 3}},
+		"9,100%":  {rollout.IntOrPercent{Count: 9, Percent: 100}, [4]int{1, 9, 9, 9}},
+		"1%":      {rollout.IntOrPercent{Percent: 1}, [4]int{1, 1, 1, 100}},
+		"500,29%": {rollout.IntOrPercent{Count: 500, Percent: 29}, [4]int{1, 2, 28, 500}},
 	} {
-		got, err := rollout.ParseAmount(text)
+		got, err := rollout.ParseIntOrPercent(text)
 		require.NoError(t, err, text)
 		require.Equal(t, want.amount, got)
 		require.Equal(t, text, got.String())
-		require.Equal(t, want.of, [4]int{got.Of(1), got.Of(10), got.Of(99), got.Of(10000)}, text)
+		require.Equal(t, want.of, [4]int{got.HostCount(1), got.HostCount(10), got.HostCount(99), got.HostCount(10000)}, text)
 	}
 	for _, text := range []string{"x", "-1", "101%", "3,4", "5%,6%", "3;5%", " 3", "3,", "%", "1e3", "99999999999"} {
-		_, err := rollout.ParseAmount(text)
+		_, err := rollout.ParseIntOrPercent(text)
 		require.ErrorIs(t, err, lifecycle.Invalid, text)
 	}
 }
@@ -46,23 +46,23 @@ func FuzzParseAmount(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		a, err := rollout.ParseAmount(text)
+		a, err := rollout.ParseIntOrPercent(text)
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			return
 		}
-		again, err := rollout.ParseAmount(a.String())
+		again, err := rollout.ParseIntOrPercent(a.String())
 		require.NoError(t, err)
 		require.Equal(t, a, again)
-		require.GreaterOrEqual(t, a.Of(100), 0)
+		require.GreaterOrEqual(t, a.HostCount(100), 0)
 	})
 }
 
 func TestPolicyJSON(t *testing.T) {
 	p := rollout.Policy{
-		Width: 5, MaxUnavailable: rollout.Amount{Percent: 25}, Canary: 1,
-		Waves:   rollout.Waves{First: rollout.Amount{Count: 2}, Growth: 1.5, Soak: time.Minute},
-		Budget:  rollout.Budget{Total: rollout.Amount{Count: 3, Percent: 10}, MinTried: 5},
+		MaxConcurrent: 5, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,
+		Waves:   rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 1.5, Soak: time.Minute},
+		Budget:  rollout.Budget{Total: rollout.IntOrPercent{Count: 3, Percent: 10}, MinTried: 5},
 		Windows: []rollout.Window{{Location: "Europe/Zurich", Days: []time.Weekday{time.Saturday}, Start: "22:00", End: "05:00"}},
 	}
 	text, err := json.Marshal(p)
@@ -136,12 +136,12 @@ func TestPreviewIsReality(t *testing.T) {
 		return time.Duration(20+(int(host[3]-'0')*7+int(host[2]-'0')*3)%25) * time.Minute
 	}
 	for name, p := range map[string]rollout.Policy{
-		"width":   {Width: 7},
-		"limit":   {Width: 7, MaxUnavailable: rollout.Amount{Percent: 10}},
-		"waves":   {Width: 9, Canary: 2, Waves: rollout.Waves{First: rollout.Amount{Count: 3}, Growth: 2, Soak: 15 * time.Minute}},
-		"groups":  {Width: 9, PerGroup: 2, Stagger: 90 * time.Second},
-		"serial":  {Width: 4, Serial: true},
-		"windows": {Width: 3, Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "01:00"}}},
+		"width":   {MaxConcurrent: 7},
+		"limit":   {MaxConcurrent: 7, MaxUnavailable: rollout.IntOrPercent{Percent: 10}},
+		"waves":   {MaxConcurrent: 9, Canary: 2, Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 3}, Growth: 2, Soak: 15 * time.Minute}},
+		"groups":  {MaxConcurrent: 9, MaxPerGroup: 2, Stagger: 90 * time.Second},
+		"serial":  {MaxConcurrent: 4, Serial: true},
+		"windows": {MaxConcurrent: 3, Windows: []rollout.Window{{Location: "Europe/Zurich", Start: "22:00", End: "01:00"}}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -149,13 +149,13 @@ func TestPreviewIsReality(t *testing.T) {
 				f.takes = minutes
 				r := f.newRollout(p, hostNames(60))
 				r.Group = func(host string) string { return host[2:3] }
-				f.out = []lifecycle.Outage{{Host: "w050", Why: "NotReady"}, {Host: "elsewhere", By: "ops"}}
+				f.out = []lifecycle.Outage{{Host: "w050", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
 				schedule, err := r.Preview(minutes, time.Now(), f.out...)
 				require.NoError(t, err)
-				require.Empty(t, schedule.Left)
+				require.Empty(t, schedule.NotStarted)
 				require.NoError(t, f.startRollout(t, r)())
 				for _, s := range schedule.Hosts {
-					if p.PerGroup > 0 {
+					if p.MaxPerGroup > 0 {
 						break // when two end at once, who is seen first decides which group goes on
 					}
 					require.Equal(t, s.Start.Format(time.DateTime), f.started[s.Host].Format(time.DateTime), s.Host)
@@ -174,20 +174,20 @@ func TestPreviewIsReality(t *testing.T) {
 }
 
 func TestPreviewOfWhatCannotBe(t *testing.T) {
-	r := newTestFleet().newRollout(rollout.Policy{Width: 3, MaxUnavailable: rollout.Amount{Count: 4}}, hostNames(6))
+	r := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 4}}, hostNames(6))
 	hour := func(string) time.Duration { return time.Hour }
 	start := mustParseTime("2026-11-20T12:00:00Z")
-	schedule, err := r.Preview(hour, start, lifecycle.Outage{Host: "w002", By: "ops", Why: "cordoned"}, lifecycle.Outage{Host: "far"})
+	schedule, err := r.Preview(hour, start, lifecycle.Outage{Host: "w002", By: "ops", Reason: "cordoned"}, lifecycle.Outage{Host: "far"})
 	require.NoError(t, err)
-	require.Equal(t, []string{"w002"}, schedule.Left)
-	require.Contains(t, schedule.Why, "w002 (cordoned by ops)")
-	require.Empty(t, cmp.Diff(rollout.Moment{Time: start, Hosts: []string{"w001", "w002", "w003", "far"}}, schedule.Worst))
+	require.Equal(t, []string{"w002"}, schedule.NotStarted)
+	require.Contains(t, schedule.Reason, "w002 (cordoned by ops)")
+	require.Empty(t, cmp.Diff(rollout.Moment{Time: start, Hosts: []string{"w001", "w002", "w003", "far"}}, schedule.Peak))
 
 	r.Policy.HostDeadline = time.Minute
 	schedule, err = r.Preview(hour, start)
 	require.NoError(t, err)
-	require.Contains(t, schedule.Why, "too many hosts failed")
-	require.Len(t, schedule.Left, 3)
+	require.Contains(t, schedule.Reason, "too many hosts failed")
+	require.Len(t, schedule.NotStarted, 3)
 
 	_, err = r.Preview(nil, start)
 	require.ErrorIs(t, err, lifecycle.Invalid)
@@ -198,7 +198,7 @@ func TestPreviewOfWhatCannotBe(t *testing.T) {
 // A zero start time means now.
 func TestPreviewWithoutStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		schedule, err := newTestFleet().newRollout(rollout.Policy{Width: 1}, hostNames(3)).Preview(func(string) time.Duration { return time.Hour }, time.Time{})
+		schedule, err := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 1}, hostNames(3)).Preview(func(string) time.Duration { return time.Hour }, time.Time{})
 		require.NoError(t, err)
 		require.Equal(t, time.Now(), schedule.Start)
 		require.Len(t, schedule.Hosts, 3)
@@ -207,19 +207,19 @@ func TestPreviewWithoutStart(t *testing.T) {
 
 // Decide is a pure function.
 func TestDecideIsPure(t *testing.T) {
-	state := rollout.State{Hosts: []rollout.HostState{{Host: "a"}, {Host: "b", Out: &lifecycle.Outage{Host: "b", By: "ops"}}, {Host: "c"}}}
+	state := rollout.State{Hosts: []rollout.HostState{{Host: "a"}, {Host: "b", Outage: &lifecycle.Outage{Host: "b", By: "ops"}}, {Host: "c"}}}
 	now := mustParseTime("2026-11-20T12:00:00Z")
-	p := rollout.Policy{Width: 2, MaxUnavailable: rollout.Amount{Count: 2}}
+	p := rollout.Policy{MaxConcurrent: 2, MaxUnavailable: rollout.IntOrPercent{Count: 2}}
 	first := rollout.Decide(p, state, now)
 	require.Equal(t, []string{"a"}, first.Start)
-	require.Len(t, first.Why, 1)
-	require.Equal(t, "2 of 3 are unavailable, the limit is 2: b (out by ops)", first.Why[0].String())
+	require.Len(t, first.Reasons, 1)
+	require.Equal(t, "2 of 3 are unavailable, the limit is 2: b (out by ops)", first.Reasons[0].String())
 	require.Empty(t, cmp.Diff(first, rollout.Decide(p, state, now)))
 	require.True(t, state.Hosts[0].Started.IsZero())
 
-	bad := rollout.Decide(rollout.Policy{Width: -1}, state, now)
+	bad := rollout.Decide(rollout.Policy{MaxConcurrent: -1}, state, now)
 	require.True(t, bad.Done)
-	require.Equal(t, lifecycle.Failed, bad.State)
+	require.Equal(t, lifecycle.StateFailed, bad.State)
 }
 
 // Times in the future, from a clock that was set back, count as now.
@@ -228,13 +228,13 @@ func TestDecideAfterClockWentBack(t *testing.T) {
 	future := now.AddDate(0, 1, 0)
 	for rule, p := range map[string]rollout.Policy{
 		"stagger": {Stagger: time.Minute},
-		"soak":    {Waves: rollout.Waves{First: rollout.Amount{Count: 1}, Soak: time.Minute}},
+		"soak":    {Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: time.Minute}},
 	} {
 		d := rollout.Decide(p, rollout.State{LastStarted: 1, Hosts: []rollout.HostState{
 			{Host: "a", Started: future, Ended: future, Outcome: lifecycle.OutcomeDone}, {Host: "b"},
 		}}, now)
 		require.Empty(t, d.Start)
-		require.Equal(t, rule, d.Why[0].Rule)
+		require.Equal(t, rule, d.Reasons[0].Rule)
 		require.Equal(t, now.Add(time.Minute), d.WaitUntil)
 	}
 }
@@ -246,8 +246,8 @@ func TestRolloutInFiles(t *testing.T) {
 		stop := make(chan struct{})
 		time.AfterFunc(15*time.Minute, func() { close(stop) })
 		j := journal.NewDir(dir)
-		err := f.newRollout(rollout.Policy{Width: 2}, hostNames(4)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		other := journal.NewDir(dir)
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: other, Actor: "ops"}.Skip(t.Context(), "w004", "it is gone"))
 		require.NoError(t, f.newRollout(rollout.Policy{}, nil).Run(t.Context(), lifecycle.WithJournal(other)))

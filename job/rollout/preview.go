@@ -9,13 +9,13 @@ import (
 
 // Schedule is the expected course of a rollout, if every host takes its expected time and none fails.
 type Schedule struct {
-	Hosts []Slot     `json:"hosts"` // in the order in which they are started
-	Waves []WaveSlot `json:"waves"` // waves with at least one started host
-	Start time.Time  `json:"start"`
-	End   time.Time  `json:"end"`            // end of the last host, or time at which the rollout halts
-	Worst Moment     `json:"worst"`          // the first moment with the most unavailable hosts
-	Left  []string   `json:"left,omitempty"` // hosts that are not started
-	Why   string     `json:"why,omitempty"`  // why hosts are not started; empty if all are
+	Hosts      []Slot     `json:"hosts"` // in the order in which they are started
+	Waves      []WaveSlot `json:"waves"` // waves with at least one started host
+	Start      time.Time  `json:"start"`
+	End        time.Time  `json:"end"`            // end of the last host, or time at which the rollout halts
+	Peak       Moment     `json:"worst"`          // the first moment with the most unavailable hosts
+	NotStarted []string   `json:"left,omitempty"` // hosts that are not started
+	Reason     string     `json:"why,omitempty"`  // why hosts are not started; empty if all are
 }
 
 // Slot is the time of one host's run. Waves count from 1.
@@ -96,7 +96,7 @@ func (p *simulation) run() {
 
 func (p *simulation) applyDecision(d Decision) {
 	for _, host := range d.Stop {
-		p.state.Hosts[p.index[host]].Late = true
+		p.state.Hosts[p.index[host]].Overdue = true
 	}
 	if d.Halt != "" {
 		p.state.Halted = d.Halt
@@ -105,11 +105,11 @@ func (p *simulation) applyDecision(d Decision) {
 	unavailable := p.rules.counts.unavailable
 	for _, host := range d.Start {
 		i := p.index[host]
-		if p.startHost(i); p.state.Hosts[i].Out == nil {
+		if p.startHost(i); p.state.Hosts[i].Outage == nil {
 			unavailable++
 		}
 	}
-	if unavailable > len(p.Worst.Hosts) {
+	if unavailable > len(p.Peak.Hosts) {
 		p.recordPeak()
 	}
 }
@@ -132,14 +132,14 @@ func (p *simulation) startHost(i int) {
 
 // recordPeak records this moment if it has the most unavailable hosts so far.
 func (p *simulation) recordPeak() {
-	p.Worst = Moment{Time: p.now}
+	p.Peak = Moment{Time: p.now}
 	for i := range p.state.Hosts {
-		if h := &p.state.Hosts[i]; h.isRunning() || h.Out != nil {
-			p.Worst.Hosts = append(p.Worst.Hosts, h.Host)
+		if h := &p.state.Hosts[i]; h.isRunning() || h.Outage != nil {
+			p.Peak.Hosts = append(p.Peak.Hosts, h.Host)
 		}
 	}
-	for _, o := range p.state.Others {
-		p.Worst.Hosts = append(p.Worst.Hosts, o.Host)
+	for _, o := range p.state.OtherOutages {
+		p.Peak.Hosts = append(p.Peak.Hosts, o.Host)
 	}
 }
 
@@ -156,7 +156,7 @@ func (p *simulation) advanceClock(until time.Time) bool {
 	for len(p.ends) > 0 && !p.ends[0].time.After(p.now) {
 		h := &p.state.Hosts[heap.Pop(&p.ends).(hostEnd).host]
 		rec := lifecycle.Record{Outcome: lifecycle.OutcomeDone}
-		if h.Late {
+		if h.Overdue {
 			rec = lifecycle.Record{Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Timeout, Message: "the host would exceed its deadline"}
 		}
 		h.markEnded(rec, p.now)
@@ -173,15 +173,15 @@ func (p *simulation) finishSchedule(d Decision) {
 	}
 	for i := range p.state.Hosts {
 		if p.state.Hosts[i].isWaiting() {
-			p.Left = append(p.Left, p.state.Hosts[i].Host)
+			p.NotStarted = append(p.NotStarted, p.state.Hosts[i].Host)
 		}
 	}
-	if len(p.Left) == 0 {
+	if len(p.NotStarted) == 0 {
 		return
 	}
 	p.End = p.now
-	if p.Why = p.state.Halted; p.Why == "" {
-		p.Why = formatBlockReasons(d.Why)
+	if p.Reason = p.state.Halted; p.Reason == "" {
+		p.Reason = formatBlockReasons(d.Reasons)
 	}
 }
 

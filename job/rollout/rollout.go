@@ -22,7 +22,7 @@ import (
 func runKind(job Job) string { return lifecycle.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
 
 // DefaultPollInterval is the default of [Rollout.PollInterval].
-const DefaultPoll = 10 * time.Second
+const DefaultPollInterval = 10 * time.Second
 
 // pollTimeout limits one call of [Rollout.Unavailable] or [Rollout.Health].
 const pollTimeout = 30 * time.Second
@@ -55,7 +55,7 @@ type Rollout struct {
 	// failed, as with [lifecycle.Retry].
 	Replan func(ctx context.Context, host string, earlier []string) (*lifecycle.Plan, error)
 	// ShouldRetry reports whether a failed run continues at its failed step although Replan is set. Default: false.
-	Retries func(failed lifecycle.Status) bool
+	ShouldRetry func(failed lifecycle.Status) bool
 	// Required lists hosts without which the rollout is not done, such as a final action. If such a host is refused or skipped, the other hosts continue, and the rollout then ends with [lifecycle.StateFailed]. After [Reopen], the host is tried again.
 	Required []string
 	// CheckDriver returns an error for a host that this process must not work on, such as its own machine, and does no I/O. The rollout finishes all hosts that need not wait for that host. It then stops with that error, and stays open for another process. Default: this process may work on all hosts.
@@ -65,7 +65,7 @@ type Rollout struct {
 	// Group returns the group of a host, such as its rack. Default: one group for all hosts.
 	Group func(host string) string
 	// Unavailable returns the hosts that are out of service, and who took them out. A host that this rollout is running counts only once. Unavailable is called before every start, and at every poll unless the rollout is full, paused or waiting for its start time. While Unavailable fails, no host is started. Default: all hosts are available.
-	Out func(ctx context.Context) ([]lifecycle.Outage, error)
+	Unavailable func(ctx context.Context) ([]lifecycle.Outage, error)
 	// Health returns nil when the next wave may begin. Health is called between waves, at every poll. Default: no health check.
 	Health func(ctx context.Context) error
 	// Admit is called before every decision, and at least once per PollInterval. Admit may set Deferred on waiting hosts, so that later hosts start first, and must change nothing else. Preview does not call Admit. Default: hosts start in their order.
@@ -76,18 +76,18 @@ type Rollout struct {
 	// Options apply to every run, before the options of Run: the journal, observers, the actor.
 	Options []lifecycle.Option
 	// PollInterval is the polling interval for Unavailable, Health and the journal's requests. Default: [DefaultPollInterval].
-	Poll time.Duration
+	PollInterval time.Duration
 }
 
 // Run starts the rollout, or resumes it when the journal knows its ID: hosts that have ended stay as they are, and hosts that
 // had begun continue. Run returns when every host has ended, or when the rollout was halted, canceled or stopped. Without a
 // journal the rollout leaves no record, and takes no requests.
 //
-// The error is nil when the rollout is [lifecycle.Done]: every host succeeded, was skipped, or failed within the budget.
+// The error is nil when the rollout is [lifecycle.StateDone]: every host succeeded, was skipped, or failed within the budget.
 // Otherwise it carries a [lifecycle.StateError] with the state:
-//   - [lifecycle.Failed]: the policy halted the rollout, and the error says why;
-//   - [lifecycle.CanceledBy]: the rollout was canceled;
-//   - [lifecycle.Open]: the rollout was stopped, or lost its journal or its lease; run it again to resume.
+//   - [lifecycle.StateFailed]: the policy halted the rollout, and the error says why;
+//   - [lifecycle.StateCanceled]: the rollout was canceled;
+//   - [lifecycle.StateOpen]: the rollout was stopped, or lost its journal or its lease; run it again to resume.
 //
 // A rollout that cannot run is refused by kind: [lifecycle.Invalid] for a wrong policy or list of hosts,
 // [lifecycle.Precondition] for a rollout that has ended, [lifecycle.Conflict] with a [lifecycle.LockedError] while another driver
@@ -248,9 +248,9 @@ func (d *driver) createRollout(ctx context.Context) error {
 		return errors.Join(err, d.releaseLease(ctx))
 	}
 	if err := d.appendRecord(ctx, lifecycle.Record{Type: lifecycle.RecordPlan, Plan: plan}); err != nil {
-		state := lifecycle.Refused
+		state := lifecycle.StateRefused
 		if lifecycle.KindOf(err) == lifecycle.Unknown { // the plan may have been written: the rollout is then open
-			state = lifecycle.Open
+			state = lifecycle.StateOpen
 		}
 		err = &lifecycle.Error{Op: "rollout", Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: state, Err: err}}
 		return errors.Join(err, d.releaseLease(ctx))
@@ -277,7 +277,7 @@ func (d *driver) continueRollout(ctx context.Context) error {
 	err = d.replayRecords(records)
 	if err == nil {
 		if err = d.appendRecord(ctx, lifecycle.Record{Type: lifecycle.RecordResume}); err != nil {
-			err = &lifecycle.Error{Op: "rollout", Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.Open, Err: err}}
+			err = &lifecycle.Error{Op: "rollout", Kind: lifecycle.KindOf(err), Err: &lifecycle.StateError{Run: d.rollout.ID, State: lifecycle.StateOpen, Err: err}}
 		}
 	}
 	if err != nil {
@@ -337,7 +337,7 @@ func (d *driver) driveRollout(ctx context.Context, op string) error {
 	}
 	if d.stopCause != nil {
 		d.waitForRunningHosts(ctx)
-		state, err = lifecycle.Open, d.stopCause
+		state, err = lifecycle.StateOpen, d.stopCause
 	}
 	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
@@ -364,16 +364,16 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 			d.launchHostRun(ctx, i, true)
 		}
 	}
-	state := lifecycle.Open
-	for state == lifecycle.Open && d.stopCause == nil {
+	state := lifecycle.StateOpen
+	for state == lifecycle.StateOpen && d.stopCause == nil {
 		state = d.decideAndWait(ctx)
 	}
-	if why := d.state.describeLeftOutHosts(); why != "" && state == lifecycle.Done && d.stopCause == nil {
+	if why := d.state.describeLeftOutHosts(); why != "" && state == lifecycle.StateDone && d.stopCause == nil {
 		d.recordHalt(ctx, why)
-		state = lifecycle.Failed
+		state = lifecycle.StateFailed
 	}
 	if d.stopCause != nil {
-		return lifecycle.Open, d.stopCause
+		return lifecycle.StateOpen, d.stopCause
 	}
 	return state, d.finalError(state)
 }
@@ -384,7 +384,7 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	d.callAdmitHook(ctx)
 	d.state.clampFutureTimes(d.Now())
 	var next Decision
-	outIsFresh := d.rollout.Out == nil
+	outIsFresh := d.rollout.Unavailable == nil
 	for again := true; again && d.stopCause == nil; {
 		next = d.rules.decideNext(&d.state, d.Now())
 		if !outIsFresh && next.dependsOnOutages() {
@@ -397,19 +397,19 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 	}
 	switch {
 	case d.stopCause != nil:
-		return lifecycle.Open
+		return lifecycle.StateOpen
 	case next.Done:
 		return next.State
 	}
 	if len(d.running) == 0 {
 		if err := d.rules.checkHandover(&d.state, next); err != nil {
 			d.stopRollout(err)
-			return lifecycle.Open
+			return lifecycle.StateOpen
 		}
 	}
-	d.reportBlockReasons(next.Why)
+	d.reportBlockReasons(next.Reasons)
 	d.waitForEvent(ctx, next.WaitUntil)
-	return lifecycle.Open
+	return lifecycle.StateOpen
 }
 
 func (d *driver) callAdmitHook(ctx context.Context) {
@@ -433,7 +433,7 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 	}
 	for _, host := range next.Stop {
 		i := d.index[host]
-		d.state.Hosts[i].Late = true
+		d.state.Hosts[i].Overdue = true
 		d.cancelHostRun(i, "rollout "+d.rollout.ID, fmt.Sprintf("the host ran longer than %v", d.rules.HostDeadline))
 	}
 	if len(next.Start) > 0 && !d.confirmStart(ctx) {
@@ -451,7 +451,7 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 			return d.stopCause == nil
 		}
 	}
-	changed := next.AskHealth && d.checkHealth(ctx, now)
+	changed := next.CheckHealth && d.checkHealth(ctx, now)
 	return changed || len(next.Start)+len(next.Stop) > 0
 }
 
@@ -516,8 +516,8 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 // needsNewPlan reports whether the host of a run gets a new run.
 func (r *Rollout) needsNewPlan(records []lifecycle.Record) bool {
 	run := lifecycle.Summarize(records)
-	hasFailed := run.State != lifecycle.Open && run.State != lifecycle.Done
-	return r.Replan != nil && hasFailed && (r.Retries == nil || !r.Retries(run))
+	hasFailed := run.State != lifecycle.StateOpen && run.State != lifecycle.StateDone
+	return r.Replan != nil && hasFailed && (r.ShouldRetry == nil || !r.ShouldRetry(run))
 }
 
 // appendOrStop writes a record of the rollout. If that fails, the rollout stops, and can be resumed.
@@ -545,32 +545,32 @@ func (d *driver) refreshOutages(ctx context.Context) {
 }
 
 // BlockReasons returns the reasons why a recorded rollout starts no further host now. BlockReasons calls Unavailable.
-func (r *Rollout) Blocks(ctx context.Context, s Status, now time.Time) []Block {
+func (r *Rollout) BlockReasons(ctx context.Context, s Status, now time.Time) []BlockReason {
 	state := s.Hosts
 	state.Hosts = slices.Clone(state.Hosts)
 	r.markHostsForOtherDriver(&state)
 	if state.hasWaitingHost() {
 		r.fetchOutages(ctx, s.Policy, &state, state.indexByHost())
 	}
-	return Decide(s.Policy, state, now).Why
+	return Decide(s.Policy, state, now).Reasons
 }
 
 func (r *Rollout) fetchOutages(ctx context.Context, p Policy, s *State, index map[string]int) {
-	if r.Out == nil {
+	if r.Unavailable == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	var out []lifecycle.Outage
 	err := guard.Call("Unavailable", func() (err error) {
-		out, err = r.Out(ctx)
+		out, err = r.Unavailable(ctx)
 		return err
 	})
 	if err != nil {
-		s.OutUnknown = err.Error()
+		s.OutageError = err.Error()
 		return
 	}
-	s.OutUnknown = ""
+	s.OutageError = ""
 	out = slices.Clone(out)
 	for i := range out { // a host that an earlier attempt of this rollout took out may be started again
 		if job, ok := lifecycle.JobOfRun(out[i].By, out[i].Host); ok && job == r.ID {
@@ -578,12 +578,12 @@ func (r *Rollout) fetchOutages(ctx context.Context, p Policy, s *State, index ma
 		}
 	}
 	s.setOutages(out, index)
-	if p.MaxUnavailable != (Amount{}) {
+	if p.MaxUnavailable != (IntOrPercent{}) {
 		return
 	}
 	for i := range s.Hosts { // else a failed host would keep the only slot, although a person has skipped it
 		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeSkipped && h.Attempts > 0 {
-			h.Out = nil
+			h.Outage = nil
 		}
 	}
 }
@@ -606,7 +606,9 @@ func (d *driver) checkHealth(ctx context.Context, now time.Time) bool {
 	return changed
 }
 
-func (d *driver) pollInterval() time.Duration { return orDefault(d.rollout.Poll, DefaultPoll) }
+func (d *driver) pollInterval() time.Duration {
+	return orDefault(d.rollout.PollInterval, DefaultPollInterval)
+}
 
 // waitForEvent returns when a new decision may be due.
 func (d *driver) waitForEvent(ctx context.Context, until time.Time) {
@@ -680,11 +682,11 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 	delete(d.failures, res.host)
 	if err := res.err; err != nil {
 		d.failures[res.host] = err
-		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), lifecycle.Cause(err)
+		rec.Outcome, rec.Kind, rec.Message = lifecycle.OutcomeFailed, lifecycle.KindOf(err), lifecycle.CauseText(err)
 		if rec.State = lifecycle.StateOf(err); rec.State == "" && h.rev == 0 { // the host has no run
-			rec.State = lifecycle.Refused
+			rec.State = lifecycle.StateRefused
 		}
-	} else if h.Late {
+	} else if h.Overdue {
 		rec.Outcome, rec.Kind = lifecycle.OutcomeFailed, lifecycle.Timeout
 		rec.Message = fmt.Sprintf("the host was done, but ran longer than %v", d.rules.HostDeadline)
 	}
@@ -693,9 +695,9 @@ func (d *driver) handleHostResult(ctx context.Context, res hostResult) {
 
 // recordHostResult records the result of a host.
 func (d *driver) recordHostResult(ctx context.Context, rec lifecycle.Record) {
-	isLeftOut := rec.State == lifecycle.Refused || rec.Outcome == lifecycle.OutcomeSkipped
+	isLeftOut := rec.State == lifecycle.StateRefused || rec.Outcome == lifecycle.OutcomeSkipped
 	if isLeftOut && slices.Contains(d.rollout.Required, rec.Step) {
-		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.Refused
+		rec.Outcome, rec.State = lifecycle.OutcomeSkipped, lifecycle.StateRefused
 	}
 	if err := d.appendRecord(ctx, rec); err != nil {
 		d.stopRollout(err)
@@ -731,9 +733,9 @@ func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause err
 // finalError returns the error of a rollout that has ended.
 func (d *driver) finalError(state lifecycle.State) error {
 	switch state {
-	case lifecycle.Done:
+	case lifecycle.StateDone:
 		return nil
-	case lifecycle.CanceledBy:
+	case lifecycle.StateCanceled:
 		return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled %s; %s", d.state.Canceled, d.formatSummary())
 	default:
 		text := fmt.Sprintf("%s; halted: %s", d.formatSummary(), d.state.Halted)
@@ -793,8 +795,8 @@ func (d *driver) formatSummary() string {
 }
 
 // reportBlockReasons tells the observers why no host is started, if the reasons have changed. Reaching MaxConcurrent is not reported.
-func (d *driver) reportBlockReasons(why []Block) {
-	why = slices.DeleteFunc(slices.Clone(why), func(b Block) bool { return b.Rule == "width" })
+func (d *driver) reportBlockReasons(why []BlockReason) {
+	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "width" })
 	text := formatBlockReasons(why)
 	if text != "" && text != d.lastBlockReason {
 		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: " + text})
@@ -811,7 +813,7 @@ func (d *driver) emitEvent(e lifecycle.Event) {
 func (d *driver) notifyObservers(e lifecycle.Event) {
 	d.observerMu.Lock()
 	defer d.observerMu.Unlock()
-	d.observers.Tell(e)
+	d.observers.Notify(e)
 }
 
 // appendRecord makes the next record of the rollout durable.
@@ -863,7 +865,7 @@ func (d *driver) handleRequest(ctx context.Context, req lifecycle.Request) {
 		}
 	case isCancelRequest(req):
 		for i := range d.running {
-			d.cancelHostRun(i, req.Actor, req.Because)
+			d.cancelHostRun(i, req.Actor, req.Reason)
 		}
 	case action == ActionUnhold:
 		d.isConfirmed = false

@@ -19,12 +19,12 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-var unlimitedFailures = rollout.Budget{Total: rollout.Amount{Percent: 100}} // any number of them
+var unlimitedFailures = rollout.Budget{Total: rollout.IntOrPercent{Percent: 100}} // any number of them
 
 func TestRolloutRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j, began := newTestFleet(), journal.NewMemory(), time.Now()
-		r := f.newRollout(rollout.Policy{Width: 3}, hostNames(10))
+		r := f.newRollout(rollout.Policy{MaxConcurrent: 3}, hostNames(10))
 		require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(j), lifecycle.WithActor("ops"))())
 		require.Equal(t, 3, f.peak)
 		require.Equal(t, 2*time.Hour, time.Since(began))
@@ -32,7 +32,7 @@ func TestRolloutRuns(t *testing.T) {
 
 		status, err := lifecycle.StatusOf(t.Context(), j, "r1")
 		require.NoError(t, err)
-		require.Equal(t, lifecycle.Done, status.State)
+		require.Equal(t, lifecycle.StateDone, status.State)
 		require.Equal(t, "job/rollout", status.Kind)
 		require.Equal(t, "ops", status.Actor)
 		require.Len(t, status.Steps, 10)
@@ -40,7 +40,7 @@ func TestRolloutRuns(t *testing.T) {
 			require.Equal(t, lifecycle.OutcomeDone, s.Outcome)
 			host, err := lifecycle.StatusOf(t.Context(), j, "r1-"+s.ID)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.Done, host.State)
+			require.Equal(t, lifecycle.StateDone, host.State)
 			require.Equal(t, "ops", host.Actor)
 		}
 		require.ErrorIs(t, r.Run(t.Context(), lifecycle.WithJournal(j)), lifecycle.Precondition, "it has ended")
@@ -51,7 +51,7 @@ func TestRolloutWithoutJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
 		r := f.newRollout(rollout.Policy{}, hostNames(3))
-		r.ID, r.Planner, r.Out = "", nil, nil
+		r.ID, r.Planner, r.Unavailable = "", nil, nil
 		require.NoError(t, f.startRollout(t, r)())
 		require.Equal(t, 1, f.peak)
 		require.NotEmpty(t, r.ID)
@@ -67,8 +67,8 @@ func TestRolloutRefuses(t *testing.T) {
 		"a host twice":      {ID: "r", Plan: plan, Hosts: []string{"a", "a"}},
 		"a host unnamed":    {ID: "r", Plan: plan, Hosts: []string{""}},
 		"no file name":      {ID: "r", Plan: plan, Hosts: []string{"a/b"}},
-		"negative":          {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Width: -1}},
-		"too much":          {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxUnavailable: rollout.Amount{Percent: 101}}},
+		"negative":          {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxConcurrent: -1}},
+		"too much":          {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{MaxUnavailable: rollout.IntOrPercent{Percent: 101}}},
 		"shrinking waves":   {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Waves: rollout.Waves{Growth: 0.5}}},
 		"no such zone":      {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Mars/Base", Start: "01:00", End: "02:00"}}}},
 		"this machine zone": {ID: "r", Plan: plan, Hosts: hostNames(1), Policy: rollout.Policy{Windows: []rollout.Window{{Location: "Local", Start: "01:00", End: "02:00"}}}},
@@ -88,7 +88,7 @@ func TestRolloutRefuses(t *testing.T) {
 func TestRolloutCountsOutages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, began := newTestFleet(), time.Now()
-		r := f.newRollout(rollout.Policy{Width: 3, MaxUnavailable: rollout.Amount{Count: 3}, Stagger: 7 * time.Minute}, hostNames(10))
+		r := f.newRollout(rollout.Policy{MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 3}, Stagger: 7 * time.Minute}, hostNames(10))
 		ended := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))
 		time.Sleep(10 * time.Minute)
 		require.Equal(t, 2, f.countStartedHosts())
@@ -112,8 +112,8 @@ func TestRolloutCountsOutages(t *testing.T) {
 func TestRolloutOfBrokenHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
-		f.out = []lifecycle.Outage{{Host: "w002", Why: "NotReady"}, {Host: "elsewhere", By: "ops"}}
-		r := f.newRollout(rollout.Policy{Width: 3}, hostNames(4))
+		f.out = []lifecycle.Outage{{Host: "w002", Reason: "NotReady"}, {Host: "elsewhere", By: "ops"}}
+		r := f.newRollout(rollout.Policy{MaxConcurrent: 3}, hostNames(4))
 		ended := f.startRollout(t, r)
 		time.Sleep(time.Second)
 		require.Equal(t, []string{"w001", "w002"}, f.runningHosts())
@@ -128,10 +128,10 @@ func TestRolloutOutFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
 		f.outErr = errors.New("connection refused")
-		r := f.newRollout(rollout.Policy{OutDeadline: time.Hour}, hostNames(2))
+		r := f.newRollout(rollout.Policy{OutageDeadline: time.Hour}, hostNames(2))
 		began := time.Now()
 		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "nothing could be started for 1h0m0s: cannot determine which hosts are out of service: connection refused")
 		require.True(t, f.hasEventText("no new start: cannot determine which hosts are out of service: connection refused"))
 		require.Zero(t, f.countStartedHosts())
@@ -145,7 +145,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		ask := rollout.Control{Rollout: "r1", Journal: j.Controller("another process"), Actor: "ops"}
 		ctx := t.Context()
 		require.ErrorIs(t, ask.Pause(ctx, "x"), lifecycle.NotFound)
-		ended := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(8)), lifecycle.WithJournal(j.Controller("driver")))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(8)), lifecycle.WithJournal(j.Controller("driver")))
 		time.Sleep(time.Minute)
 
 		require.ErrorIs(t, ask.Pause(ctx, ""), lifecycle.Invalid, "no reason")
@@ -172,7 +172,7 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 		loaded, err := rollout.Load(ctx, j, "r1")
 		p, state := loaded.Policy, loaded.Hosts
 		require.NoError(t, err)
-		require.Equal(t, 2, p.Width)
+		require.Equal(t, 2, p.MaxConcurrent)
 		require.Equal(t, "by ops: its DIMM is replaced", state.Hosts[2].Held)
 		require.Equal(t, lifecycle.OutcomeSkipped, state.Hosts[3].Outcome)
 		require.Equal(t, "skipped by ops: it is gone", state.Hosts[3].Message)
@@ -189,11 +189,11 @@ func TestRolloutPauseHoldSkip(t *testing.T) {
 func TestRolloutCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
-		ended := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(5)), lifecycle.WithJournal(j))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5)), lifecycle.WithJournal(j))
 		time.Sleep(5 * time.Minute) // in the first step of three
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		err := ended()
-		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Canceled)
 		require.ErrorContains(t, err, "canceled by ops: wrong image")
 		require.Equal(t, map[string]int{"w001": 1, "w002": 1}, f.tidied)
@@ -201,7 +201,7 @@ func TestRolloutCancel(t *testing.T) {
 		for _, h := range []string{"w001", "w002"} {
 			status, err := lifecycle.StatusOf(t.Context(), j, "r1-"+h)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.CanceledBy, status.State)
+			require.Equal(t, lifecycle.StateCanceled, status.State)
 			require.Equal(t, lifecycle.OutcomeDone, status.Steps[0].Outcome, "not in the middle of a step")
 		}
 	})
@@ -216,11 +216,11 @@ func TestRolloutBudget(t *testing.T) {
 		says   string
 	}{
 		"none accepted":        {fail: []int{2}, begun: 2, says: "too many hosts failed: 1 of 1 tried failed, 0 accepted: w002"},
-		"within":               {budget: rollout.Budget{Total: rollout.Amount{Count: 2}}, fail: []int{2, 5}, begun: 10},
-		"a count":              {budget: rollout.Budget{Total: rollout.Amount{Count: 1}}, fail: []int{2, 5}, begun: 6, says: "2 of 5 tried failed, 1 accepted: w002, w005"},
-		"a share":              {budget: rollout.Budget{Total: rollout.Amount{Percent: 30}}, fail: []int{3}, begun: 4, says: "1 of 3 tried failed, 30% accepted"},
-		"a share, not so soon": {budget: rollout.Budget{Total: rollout.Amount{Percent: 30}, MinTried: 5}, fail: []int{3}, begun: 10},
-		"a wave":               {budget: rollout.Budget{Total: rollout.Amount{Count: 9}, PerWave: rollout.Amount{Count: 1}}, canary: 1, fail: []int{2, 4}, begun: 5, says: "too many hosts of wave 2 of 2 failed: 2 of 3 tried failed"},
+		"within":               {budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}, fail: []int{2, 5}, begun: 10},
+		"a count":              {budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 1}}, fail: []int{2, 5}, begun: 6, says: "2 of 5 tried failed, 1 accepted: w002, w005"},
+		"a share":              {budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}, fail: []int{3}, begun: 4, says: "1 of 3 tried failed, 30% accepted"},
+		"a share, not so soon": {budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}, MinTried: 5}, fail: []int{3}, begun: 10},
+		"a wave":               {budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 9}, PerWave: rollout.IntOrPercent{Count: 1}}, canary: 1, fail: []int{2, 4}, begun: 5, says: "too many hosts of wave 2 of 2 failed: 2 of 3 tried failed"},
 		"a canary":             {budget: unlimitedFailures, canary: 2, fail: []int{2}, begun: 2, says: "the canary w002 failed"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -232,7 +232,7 @@ func TestRolloutBudget(t *testing.T) {
 				for _, i := range c.fail {
 					f.fail[fmt.Sprintf("w%03d", i)] = lifecycle.Errorf(lifecycle.Denied, "wipe", "", "no")
 				}
-				err := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2, Budget: c.budget, Canary: c.canary}, hostNames(10)), lifecycle.WithJournal(j))()
+				err := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: c.budget, Canary: c.canary}, hostNames(10)), lifecycle.WithJournal(j))()
 				status, read := lifecycle.StatusOf(t.Context(), j, "r1")
 				require.NoError(t, read)
 				require.Equal(t, lifecycle.StateOf(err), status.State)
@@ -240,7 +240,7 @@ func TestRolloutBudget(t *testing.T) {
 					require.NoError(t, err)
 					require.Contains(t, status.Message, fmt.Sprintf("%d failed", len(c.fail)))
 				} else {
-					require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+					require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 					require.ErrorIs(t, err, lifecycle.Denied)
 					require.ErrorContains(t, err, c.says)
 				}
@@ -257,13 +257,13 @@ func TestRolloutStaysHalted(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		f.takes = func(host string) time.Duration { return time.Duration(host[3]-'0') * 30 * time.Minute }
 		f.fail["w001"] = lifecycle.Errorf(lifecycle.Denied, "wipe", "", "no")
-		p := rollout.Policy{Width: 4, Budget: rollout.Budget{Total: rollout.Amount{Percent: 30}}}
+		p := rollout.Policy{MaxConcurrent: 4, Budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}}
 		ctx, die := context.WithCancel(t.Context())
 		first := j.Controller("first")
 		time.AfterFunc(91*time.Minute, func() { first.Kill(); die() })
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, lifecycle.WithJournal(first))))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(f.newRollout(p, hostNames(8)).Run(ctx, lifecycle.WithJournal(first))))
 		err := f.startRollout(t, f.newRollout(p, hostNames(8)), lifecycle.WithJournal(j))()
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "1 of 1 tried failed, 30% accepted: w001")
 		require.Equal(t, 4, f.countStartedHosts())
 	})
@@ -273,7 +273,7 @@ func TestRolloutWavesAndHealth(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
 		f.takes = func(string) time.Duration { return time.Hour }
-		p := rollout.Policy{Width: 10, Canary: 1, Waves: rollout.Waves{First: rollout.Amount{Count: 2}, Growth: 2, Soak: 10 * time.Minute}}
+		p := rollout.Policy{MaxConcurrent: 10, Canary: 1, Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 2}, Growth: 2, Soak: 10 * time.Minute}}
 		r := f.newRollout(p, hostNames(10))
 		var sick atomic.Bool
 		sick.Store(true)
@@ -307,7 +307,7 @@ func TestRolloutHealthDeadline(t *testing.T) {
 		r.Health = func(context.Context) error { return errors.New("2 pods are pending") }
 		began := time.Now()
 		err := f.startRollout(t, r, lifecycle.WithJournal(journal.NewMemory()))()
-		require.Equal(t, lifecycle.Failed, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		require.ErrorContains(t, err, "the health gate before wave 2 of 2 did not pass within 20m0s: 2 pods are pending")
 		require.Equal(t, 50*time.Minute, time.Since(began))
 	})
@@ -319,7 +319,7 @@ func TestRolloutGroups(t *testing.T) {
 	t.Run("spread", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newTestFleet()
-			r := f.newRollout(rollout.Policy{Width: 5, PerGroup: 1}, hostNames(8))
+			r := f.newRollout(rollout.Policy{MaxConcurrent: 5, MaxPerGroup: 1}, hostNames(8))
 			r.Group = rack
 			began := time.Now()
 			ended := f.startRollout(t, r)
@@ -333,7 +333,7 @@ func TestRolloutGroups(t *testing.T) {
 	t.Run("serial", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newTestFleet()
-			r := f.newRollout(rollout.Policy{Width: 3, Serial: true}, hostNames(8))
+			r := f.newRollout(rollout.Policy{MaxConcurrent: 3, Serial: true}, hostNames(8))
 			r.Group = rack
 			require.NoError(t, f.startRollout(t, r)())
 			for _, first := range []string{"w001", "w003", "w005", "w007"} {
@@ -355,7 +355,7 @@ func TestRolloutStaggerAndDeadline(t *testing.T) {
 			return 30 * time.Minute
 		}
 		began := time.Now()
-		p := rollout.Policy{Width: 2, Stagger: 5 * time.Minute, HostDeadline: 40 * time.Minute, Budget: unlimitedFailures}
+		p := rollout.Policy{MaxConcurrent: 2, Stagger: 5 * time.Minute, HostDeadline: 40 * time.Minute, Budget: unlimitedFailures}
 		require.NoError(t, f.startRollout(t, f.newRollout(p, hostNames(4)), lifecycle.WithJournal(j))())
 		var got []time.Duration
 		for _, h := range hostNames(4) {
@@ -365,7 +365,7 @@ func TestRolloutStaggerAndDeadline(t *testing.T) {
 		require.Equal(t, []time.Duration{0, 5 * m, 30 * m, 60 * m}, got)
 		status, err := lifecycle.StatusOf(t.Context(), j, "r1-w002")
 		require.NoError(t, err)
-		require.Equal(t, lifecycle.CanceledBy, status.State)
+		require.Equal(t, lifecycle.StateCanceled, status.State)
 		require.Equal(t, 1, f.tidied["w002"])
 		loaded, err := rollout.Load(t.Context(), j, "r1")
 		state := loaded.Hosts
@@ -411,17 +411,17 @@ func TestRolloutStops(t *testing.T) {
 						cancel()
 					}
 				})
-				r := f.newRollout(rollout.Policy{Width: 2}, hostNames(5))
+				r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(5))
 				err := r.Run(ctx, lifecycle.WithJournal(j), lifecycle.WithStop(stop))
-				require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+				require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 				require.ErrorIs(t, err, lifecycle.Canceled)
 				require.Empty(t, f.tidied)
 
 				status, err := lifecycle.StatusOf(t.Context(), j, "r1-w001")
 				require.NoError(t, err)
-				require.Equal(t, lifecycle.Open, status.State)
+				require.Equal(t, lifecycle.StateOpen, status.State)
 
-				other := f.newRollout(rollout.Policy{Width: 9}, hostNames(9)) // which the journal knows better
+				other := f.newRollout(rollout.Policy{MaxConcurrent: 9}, hostNames(9)) // which the journal knows better
 				require.NoError(t, f.startRollout(t, other, lifecycle.WithJournal(j))())
 				require.Equal(t, 2, f.peak)
 				f.assertEachHostRanOnce(t, hostNames(5))
@@ -435,7 +435,7 @@ func TestRolloutStops(t *testing.T) {
 func TestRolloutIsHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
-		ended := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(3)), lifecycle.WithJournal(j.Controller("first")))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(3)), lifecycle.WithJournal(j.Controller("first")))
 		time.Sleep(time.Minute)
 		err := f.newRollout(rollout.Policy{}, hostNames(3)).Run(t.Context(), lifecycle.WithJournal(j.Controller("second")))
 		var held *lifecycle.LockedError
@@ -450,13 +450,13 @@ func TestRolloutIsTakenOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		first := j.Controller("first")
-		ended := f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(4)), lifecycle.WithJournal(first))
+		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)), lifecycle.WithJournal(first))
 		time.Sleep(5 * time.Minute)
 		first.Expire()
 		second := f.newRollout(rollout.Policy{}, nil)
 		require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))))
 		err := ended()
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Conflict)
 		f.assertEachHostRanOnce(t, hostNames(4))
 	})
@@ -496,7 +496,7 @@ func TestRolloutOutlivesOneFailedRead(t *testing.T) {
 				failed = true
 				return lifecycle.Errorf(lifecycle.Unavailable, "test", "", "here")
 			}}
-			require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{Width: 2}, hostNames(4)), lifecycle.WithJournal(in))())
+			require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)), lifecycle.WithJournal(in))())
 			require.True(t, failed)
 			for _, id := range []string{"r1", "r1-w001", "r1-w002"} {
 				records, err := j.Records(t.Context(), id)
@@ -531,11 +531,11 @@ func TestRolloutKills(t *testing.T) {
 				}
 				return nil
 			})
-			err := f.newRollout(rollout.Policy{Width: 2}, hosts).Run(ctx, lifecycle.WithJournal(first))
+			err := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hosts).Run(ctx, lifecycle.WithJournal(first))
 			j.OnAppend(nil)
 			if kill > 0 {
 				require.Error(t, err, "killed at %d of %d", kill, appends)
-				second := f.newRollout(rollout.Policy{Width: 2}, hosts)
+				second := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hosts)
 				require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))), "killed at %d", kill)
 			} else {
 				require.NoError(t, err)
@@ -570,7 +570,7 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 		first := j.Controller("first")
 		ended := make(chan error, 1)
 		go func() {
-			ended <- f.newRollout(rollout.Policy{Width: 2}, hostNames(6)).Run(ctx, lifecycle.WithJournal(first))
+			ended <- f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(6)).Run(ctx, lifecycle.WithJournal(first))
 		}()
 		time.Sleep(5 * time.Minute)
 		ask := rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}
@@ -590,7 +590,7 @@ func TestRolloutKillsAndRequests(t *testing.T) {
 		require.NoError(t, ask.Resume(t.Context(), "over"))
 		time.Sleep(5 * time.Hour)
 		require.NoError(t, ask.Cancel(t.Context(), "enough"))
-		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(second()))
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(second()))
 		done := []string{}
 		for h := range f.wiped {
 			done = append(done, h)
@@ -606,11 +606,11 @@ func TestRolloutIsCanceledWhileDown(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		stop := make(chan struct{})
 		time.AfterFunc(5*time.Minute, func() { close(stop) })
-		r := f.newRollout(rollout.Policy{Width: 2}, hostNames(4))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
+		r := f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))))
 		require.NoError(t, rollout.Control{Rollout: "r1", Journal: j, Actor: "ops"}.Cancel(t.Context(), "wrong image"))
 		at := time.Now()
-		require.Equal(t, lifecycle.CanceledBy, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j))))
+		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(r.Run(t.Context(), lifecycle.WithJournal(j))))
 		require.Equal(t, at, time.Now())
 		require.Equal(t, map[string]int{"w001": 1, "w002": 1}, f.tidied)
 		require.Empty(t, f.wiped)
@@ -622,7 +622,7 @@ func TestRolloutIsStoppedAtOnce(t *testing.T) {
 	f, j, stop := newTestFleet(), journal.NewMemory(), make(chan struct{})
 	close(stop)
 	err := f.newRollout(rollout.Policy{}, hostNames(2)).Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop))
-	require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+	require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 	require.Zero(t, f.countStartedHosts())
 }
 
@@ -635,7 +635,7 @@ func TestRolloutWithoutPlanner(t *testing.T) {
 		require.Error(t, r.Run(t.Context(), lifecycle.WithJournal(j), lifecycle.WithStop(stop)))
 		r.Planner = nil
 		err := r.Run(t.Context(), lifecycle.WithJournal(j))
-		require.Equal(t, lifecycle.Open, lifecycle.StateOf(err))
+		require.Equal(t, lifecycle.StateOpen, lifecycle.StateOf(err))
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		require.ErrorContains(t, err, "run r1-w001 was interrupted, and the rollout has no Planner")
 	})
@@ -647,8 +647,8 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 		held  time.Duration
 		state lifecycle.State
 	}{
-		"a moment": {time.Minute, lifecycle.Done},
-		"for long": {time.Hour, lifecycle.Open},
+		"a moment": {time.Minute, lifecycle.StateDone},
+		"for long": {time.Hour, lifecycle.StateOpen},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -679,7 +679,7 @@ func TestRolloutWaitsForAnotherRun(t *testing.T) {
 	for name, c := range map[string]struct {
 		cancel bool
 		state  lifecycle.State
-	}{"until it ends": {false, lifecycle.Done}, "until canceled": {true, lifecycle.CanceledBy}} {
+	}{"until it ends": {false, lifecycle.StateDone}, "until canceled": {true, lifecycle.StateCanceled}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, j, began := newTestFleet(), journal.NewMemory(), time.Now()
@@ -723,8 +723,8 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 			return p, nil
 		}
 		asked := false
-		out := r.Out
-		r.Out = func(ctx context.Context) ([]lifecycle.Outage, error) {
+		out := r.Unavailable
+		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) {
 			if !asked {
 				asked = true
 				panic("a bug in Out")
@@ -747,7 +747,7 @@ func TestRolloutOutlivesPanics(t *testing.T) {
 func TestRolloutAfterClockWentBack(t *testing.T) {
 	for name, p := range map[string]rollout.Policy{
 		"stagger": {Stagger: time.Hour},
-		"soak":    {Waves: rollout.Waves{First: rollout.Amount{Count: 1}, Soak: time.Hour}},
+		"soak":    {Waves: rollout.Waves{First: rollout.IntOrPercent{Count: 1}, Soak: time.Hour}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -764,7 +764,7 @@ func TestRolloutAfterClockWentBack(t *testing.T) {
 				r.Health = func(context.Context) error { return nil }
 				began := time.Now()
 				require.NoError(t, f.startRollout(t, r, lifecycle.WithJournal(j), lifecycle.WithClock(clock))())
-				require.LessOrEqual(t, f.started["w002"].Sub(back), time.Hour+rollout.DefaultPoll)
+				require.LessOrEqual(t, f.started["w002"].Sub(back), time.Hour+rollout.DefaultPollInterval)
 				require.Greater(t, f.started["w002"].Sub(began), time.Hour)
 				require.Less(t, time.Since(began), 6*time.Hour)
 			})
@@ -814,7 +814,7 @@ func TestHostIsPlannedAgainAfterAJournalOutage(t *testing.T) {
 		r.Plan = func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 			if isDown {
 				isDown = false
-				return nil, &lifecycle.StateError{State: lifecycle.Refused, Err: &lifecycle.JournalOutageError{Err: errors.New("no quorum")}}
+				return nil, &lifecycle.StateError{State: lifecycle.StateRefused, Err: &lifecycle.JournalOutageError{Err: errors.New("no quorum")}}
 			}
 			return plan(ctx, host)
 		}

@@ -21,7 +21,7 @@ type Job struct {
 	Labels map[string]string `json:"labels,omitempty"`
 	Claims []string          `json:"claims,omitempty"`
 	// IgnoresOpenRuns admits the job even if one of its unclaimed hosts has an open run.
-	IgnoresRuns bool `json:"ignoresRuns,omitempty"`
+	IgnoresOpenRuns bool `json:"ignoresRuns,omitempty"`
 }
 
 // Status is the recorded state of a rollout. Its Steps are the hosts.
@@ -51,7 +51,7 @@ func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
 
 // checkNotDeleted returns an error if somebody has deleted the rollout.
 func checkNotDeleted(id string, requests []lifecycle.Request) error {
-	if slices.ContainsFunc(requests, func(r lifecycle.Request) bool { return r.Action == ActionForget }) {
+	if slices.ContainsFunc(requests, func(r lifecycle.Request) bool { return r.Action == ActionDelete }) {
 		return lifecycle.NotFound.Errorf("job %s was deleted", id)
 	}
 	return nil
@@ -70,7 +70,7 @@ func loadStatus(ctx context.Context, j lifecycle.Journal, id string) (Status, er
 		return Status{}, err
 	}
 	s, err := statusFromRecords(records, requests)
-	if err == nil && s.State != lifecycle.Open {
+	if err == nil && s.State != lifecycle.StateOpen {
 		err = checkNotDeleted(id, requests)
 	}
 	return s, err
@@ -130,9 +130,9 @@ func (s *State) indexByHost() map[string]int {
 // setOutages stores the hosts that are out of service. A duplicate counts once.
 func (s *State) setOutages(out []lifecycle.Outage, index map[string]int) {
 	for i := range s.Hosts {
-		s.Hosts[i].Out = nil
+		s.Hosts[i].Outage = nil
 	}
-	s.Others = nil
+	s.OtherOutages = nil
 	others := map[string]bool{}
 	for k := range out {
 		o := &out[k]
@@ -140,9 +140,9 @@ func (s *State) setOutages(out []lifecycle.Outage, index map[string]int) {
 		switch {
 		case !ours && !others[o.Host]:
 			others[o.Host] = true
-			s.Others = append(s.Others, *o)
-		case ours && (s.Hosts[i].Out == nil || s.Hosts[i].Out.By == ""):
-			s.Hosts[i].Out = o
+			s.OtherOutages = append(s.OtherOutages, *o)
+		case ours && (s.Hosts[i].Outage == nil || s.Hosts[i].Outage.By == ""):
+			s.Hosts[i].Outage = o
 		}
 	}
 }
@@ -224,7 +224,7 @@ func (s *State) isRecordedSkip(req lifecycle.Request, index map[string]int) bool
 func countRequestsBeforeRetry(records []lifecycle.Record) int {
 	for _, rec := range slices.Backward(records) {
 		if rec.Type == lifecycle.RecordRetry {
-			return rec.Asked
+			return rec.OldRequests
 		}
 	}
 	return 0
@@ -257,7 +257,7 @@ func (s *State) updateWaitStarts(d Decision, now time.Time) {
 		}
 	}
 	since(&s.BlockedSince, d.Blocked)
-	since(&s.GateSince, d.AskHealth)
+	since(&s.GateSince, d.CheckHealth)
 }
 
 // applyRequest applies a request to the state, and reports whether the state changed. Hosts that have begun cannot be held,
@@ -287,14 +287,14 @@ func (s *State) applyRequest(req lifecycle.Request, index map[string]int) bool {
 
 // isCancelRequest reports whether a request ends the rollout.
 func isCancelRequest(req lifecycle.Request) bool {
-	return req.Action == lifecycle.ActionCancel || req.Action == ActionForget
+	return req.Action == lifecycle.ActionCancel || req.Action == ActionDelete
 }
 
 // formatActorAndReason returns the actor and the reason of a request: "by ops: the DIMM is being replaced".
 func formatActorAndReason(req lifecycle.Request) string {
 	text := "by " + cmp.Or(req.Actor, "somebody")
-	if req.Because != "" {
-		text += ": " + req.Because
+	if req.Reason != "" {
+		text += ": " + req.Reason
 	}
 	return text
 }

@@ -24,7 +24,7 @@ type heldLock struct {
 	isBroken atomic.Bool // the outcome of an Append is unknown
 
 	appending sync.Mutex
-	head      lifecycle.Head // zero before the first record
+	head      lifecycle.RunSummary // zero before the first record
 }
 
 // Acquire implements [lifecycle.Journal].
@@ -172,7 +172,7 @@ func (j *Journal) lockOps(l *heldLock, session clientv3.LeaseID) ([]clientv3.Op,
 		clientv3.OpPut(j.keys.targetLockKey(l.Target), l.nonce, clientv3.WithLease(session)),
 		clientv3.OpPut(j.keys.runLockKey(l.Run), l.nonce, clientv3.WithLease(session)),
 	}
-	if err != nil || l.head.State != lifecycle.Open {
+	if err != nil || l.head.State != lifecycle.StateOpen {
 		return ops, err
 	}
 	l.head.Owner = l.Owner
@@ -192,7 +192,7 @@ func (j *Journal) findLock(ctx context.Context, lease lifecycle.Lease) (*heldLoc
 }
 
 // CheckLease implements [lifecycle.Journal] with a quorum read.
-func (j *Journal) Holds(ctx context.Context, lease lifecycle.Lease) error {
+func (j *Journal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	l, err := j.findLock(ctx, lease)
 	if err == nil {
 		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {

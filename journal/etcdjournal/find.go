@@ -14,16 +14,16 @@ import (
 const pageSize = 5000
 
 // Find implements [lifecycle.Journal].
-func (j *Journal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (j *Journal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := j.findRuns(ctx, q)
 	return heads, lifecycle.Wrap(err, "etcdjournal.Find", "")
 }
 
-func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.Head, error) {
+func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	if err := contract.CheckQuery(ctx, q); err != nil {
 		return nil, err
 	}
-	var after lifecycle.Head
+	var after lifecycle.RunSummary
 	if q.After != "" {
 		resp, err := j.getWithRetry(ctx, j.keys.summaryKey(q.After))
 		if err != nil {
@@ -51,13 +51,13 @@ func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.
 	if err != nil {
 		return nil, err
 	}
-	heads = slices.DeleteFunc(heads, func(h lifecycle.Head) bool { return !q.Matches(h) })
+	heads = slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool { return !q.Matches(h) })
 	return contract.SelectPage(heads, q, after), nil
 }
 
 // scanIndex returns the summaries of an index, from the key index+from on. A limit of 0 means all.
-func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) ([]lifecycle.Head, error) {
-	var heads []lifecycle.Head
+func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) ([]lifecycle.RunSummary, error) {
+	var heads []lifecycle.RunSummary
 	for next := index + from; next != "" && (limit == 0 || len(heads) < limit); {
 		size := pageSize
 		if limit > 0 {
@@ -87,8 +87,8 @@ func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) 
 	return heads, nil
 }
 
-func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.Head {
-	heads := make([]lifecycle.Head, len(resp.Kvs))
+func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.RunSummary {
+	heads := make([]lifecycle.RunSummary, len(resp.Kvs))
 	for i, kv := range resp.Kvs {
 		heads[i] = decodeSummary(kv)
 	}
@@ -96,15 +96,15 @@ func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.Head {
 }
 
 // refreshOpenRuns replaces the summaries of open runs, because an index has their state at the time of opening.
-func (j *Journal) refreshOpenRuns(ctx context.Context, c *clientv3.Client, heads []lifecycle.Head, revision int64) error {
-	if !slices.ContainsFunc(heads, func(h lifecycle.Head) bool { return h.State == lifecycle.Open }) {
+func (j *Journal) refreshOpenRuns(ctx context.Context, c *clientv3.Client, heads []lifecycle.RunSummary, revision int64) error {
+	if !slices.ContainsFunc(heads, func(h lifecycle.RunSummary) bool { return h.State == lifecycle.StateOpen }) {
 		return nil
 	}
 	resp, err := c.Get(ctx, j.keys.openRunKey(""), clientv3.WithPrefix(), clientv3.WithRev(revision))
 	if err != nil {
 		return err
 	}
-	open := map[string]lifecycle.Head{}
+	open := map[string]lifecycle.RunSummary{}
 	for _, h := range decodeSummaries(resp) {
 		open[h.Run] = h
 	}

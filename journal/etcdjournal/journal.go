@@ -228,7 +228,7 @@ func (j *Journal) isTemporary(err error) bool {
 		return true
 	}
 	// The code Unknown covers errStaleRead, and a proposal that was dropped during an election.
-	return etcdconn.Code(err) == codes.Unknown || lifecycle.KindOf(j.login.Explain(err)).Temporary()
+	return etcdconn.Code(err) == codes.Unknown || lifecycle.KindOf(j.login.ClassifyError(err)).Temporary()
 }
 
 func (j *Journal) classifyError(err error) error {
@@ -238,7 +238,7 @@ func (j *Journal) classifyError(err error) error {
 	case errors.Is(err, rpctypes.ErrRequestTooLarge) || etcdconn.Code(err) == codes.ResourceExhausted:
 		return lifecycle.Invalid.Errorf("the request is too large for etcd; split the job: %v", err)
 	}
-	return j.login.Explain(err)
+	return j.login.ClassifyError(err)
 }
 
 // getWithRetry is one linearizable read. Reads use no transaction, which some versions of etcd refuse when

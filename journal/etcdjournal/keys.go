@@ -35,7 +35,7 @@ func (k keyspace) kindIndexPrefix(kind string) string {
 }
 
 // allSummaryKeys returns the keys that have the summary of a run, except the key of an open run.
-func (k keyspace) allSummaryKeys(h lifecycle.Head) []string {
+func (k keyspace) allSummaryKeys(h lifecycle.RunSummary) []string {
 	order := orderKey(h)
 	keys := []string{k.summaryKey(h.Run), k.targetIndexPrefix(h.Target) + h.Run, k.kindIndexPrefix("") + order}
 	for i := range len(h.Kind) {
@@ -48,7 +48,7 @@ func (k keyspace) allSummaryKeys(h lifecycle.Head) []string {
 
 // orderKey sorts runs newest first, and then by descending ID. The order is inverted in the key,
 // because etcd reads a whole range to return its last keys.
-func orderKey(h lifecycle.Head) string {
+func orderKey(h lifecycle.RunSummary) string {
 	mirrored := strings.Map(func(r rune) rune { return '!' + '~' - r }, h.Run)
 	return fmt.Sprintf("%016x%08x%s~/%s", uint64(1<<62-h.Began.Unix()), 999_999_999-h.Began.Nanosecond(), mirrored, h.Run)
 }

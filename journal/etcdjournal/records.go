@@ -59,27 +59,27 @@ func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec l
 }
 
 // nextSummary returns the summary of a run after one more record.
-func nextSummary(l *heldLock, rec lifecycle.Record) lifecycle.Head {
+func nextSummary(l *heldLock, rec lifecycle.Record) lifecycle.RunSummary {
 	last := contract.Summarize([]lifecycle.Record{rec})
 	head := l.head
 	if rec.Rev == 1 {
 		head = last
 	}
 	head.State, head.Rev, head.Ended, head.Owner = last.State, last.Rev, last.Ended, ""
-	if head.State == lifecycle.Open {
+	if head.State == lifecycle.StateOpen {
 		head.Owner = l.Owner
 	}
 	return head
 }
 
 // summaryOps returns the writes of a run's new summary. While the run stays open, only one key changes.
-func (j *Journal) summaryOps(l *heldLock, head lifecycle.Head) ([]clientv3.Op, error) {
+func (j *Journal) summaryOps(l *heldLock, head lifecycle.RunSummary) ([]clientv3.Op, error) {
 	value, err := encodeValue(storedSummary{lifecycle.JournalVersion, head, l.Target})
 	ops := []clientv3.Op{clientv3.OpDelete(j.keys.openRunKey(l.Run))}
-	if head.State == lifecycle.Open {
+	if head.State == lifecycle.StateOpen {
 		ops[0] = clientv3.OpPut(j.keys.openRunKey(l.Run), value)
 	}
-	if head.State != lifecycle.Open || l.head.State != lifecycle.Open {
+	if head.State != lifecycle.StateOpen || l.head.State != lifecycle.StateOpen {
 		for _, key := range j.keys.allSummaryKeys(head) {
 			ops = append(ops, clientv3.OpPut(key, value))
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 // Remove implements [lifecycle.Journal]. etcd reuses the space after its next compaction. If an answer of etcd is lost, Remove may remove the run and return NotFound.
-func (j *Journal) Remove(ctx context.Context, h lifecycle.Head) error {
+func (j *Journal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	err := lifecycle.CheckRunID(h.Run)
 	if err == nil {
 		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemove(ctx, c, h) })
@@ -19,7 +19,7 @@ func (j *Journal) Remove(ctx context.Context, h lifecycle.Head) error {
 	return lifecycle.Wrap(err, "etcdjournal.Remove", "")
 }
 
-func (j *Journal) tryRemove(ctx context.Context, c *clientv3.Client, h lifecycle.Head) error {
+func (j *Journal) tryRemove(ctx context.Context, c *clientv3.Client, h lifecycle.RunSummary) error {
 	kvs, err := getAll(ctx, c, j.keys.summaryKey(h.Run), j.keys.openRunKey(h.Run), j.keys.runLockKey(h.Run))
 	if err != nil {
 		return err

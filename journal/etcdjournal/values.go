@@ -16,9 +16,9 @@ import (
 
 // storedSummary is the summary of a run.
 type storedSummary struct {
-	Version int            `json:"v"`
-	Head    lifecycle.Head `json:"head"`
-	Lock    string         `json:"lock"` // the target that the run's drivers acquire
+	Version int                  `json:"v"`
+	Head    lifecycle.RunSummary `json:"head"`
+	Lock    string               `json:"lock"` // the target that the run's drivers acquire
 }
 
 // storedTarget is the last lease of a target.
@@ -92,10 +92,10 @@ func gunzipIfCompressed(value []byte) ([]byte, error) {
 }
 
 // decodeSummary decodes the summary of a run. An unreadable summary becomes an open run with an Err.
-func decodeSummary(kv *mvccpb.KeyValue) lifecycle.Head {
+func decodeSummary(kv *mvccpb.KeyValue) lifecycle.RunSummary {
 	var stored storedSummary
 	if err := decodeValue(kv, &stored); err != nil {
-		return lifecycle.Head{Run: path.Base(string(kv.Key)), State: lifecycle.Open, Err: err}
+		return lifecycle.RunSummary{Run: path.Base(string(kv.Key)), State: lifecycle.StateOpen, Err: err}
 	}
 	return stored.Head
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-func (s *journalSuite) mustFind(j lifecycle.Journal, q lifecycle.Query) []lifecycle.Head {
+func (s *journalSuite) mustFind(j lifecycle.Journal, q lifecycle.Query) []lifecycle.RunSummary {
 	s.Helper()
 	heads, err := j.Find(s.ctx, q)
 	s.requireNoError(err)
@@ -71,23 +71,23 @@ func (s *journalSuite) testFindFollowsState() {
 	open := lifecycle.Query{Open: true}
 	lease := s.mustAcquire(j, target, "r1", alice)
 	s.appendAndExpect(j, lease, newPlanRecord(target))
-	want := lifecycle.Head{Run: "r1", Target: target, Kind: "test", Epoch: 1, Began: noon}
-	want.State, want.Rev, want.Owner = lifecycle.Open, 1, alice
-	s.expectEqualJSON("an open run", s.mustFind(other, open), []lifecycle.Head{want})
+	want := lifecycle.RunSummary{Run: "r1", Target: target, Kind: "test", Epoch: 1, Began: noon}
+	want.State, want.Rev, want.Owner = lifecycle.StateOpen, 1, alice
+	s.expectEqualJSON("an open run", s.mustFind(other, open), []lifecycle.RunSummary{want})
 
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Failed))
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
 	s.expectRuns(other, open)
-	want.State, want.Rev, want.Owner, want.Ended = lifecycle.Failed, 2, "", noon
-	s.expectEqualJSON("an ended run", s.mustFind(other, lifecycle.Query{Target: target}), []lifecycle.Head{want})
+	want.State, want.Rev, want.Owner, want.Ended = lifecycle.StateFailed, 2, "", noon
+	s.expectEqualJSON("an ended run", s.mustFind(other, lifecycle.Query{Target: target}), []lifecycle.RunSummary{want})
 
 	s.appendAndExpect(j, lease, lifecycle.Record{Type: lifecycle.RecordRetry})
 	s.expectRuns(other, open, "r1")
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Failed))
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
 	s.requireNoError(j.Release(s.ctx, lease))
 	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", bob), lifecycle.Record{Type: lifecycle.RecordRetry})
 	s.store.Crash(j)
-	want.State, want.Rev, want.Owner, want.Ended = lifecycle.Open, 5, bob, time.Time{}
-	s.expectEqualJSON("a retried run", s.mustFind(other, open), []lifecycle.Head{want})
+	want.State, want.Rev, want.Owner, want.Ended = lifecycle.StateOpen, 5, bob, time.Time{}
+	s.expectEqualJSON("a retried run", s.mustFind(other, open), []lifecycle.RunSummary{want})
 }
 
 func (s *journalSuite) testFindPagination() {
@@ -106,7 +106,7 @@ func (s *journalSuite) testFindPagination() {
 		}
 		s.expectRuns(j, q)
 	}
-	s.appendAndExpect(j, leases["r2"], newEndRecord(lifecycle.Done))
+	s.appendAndExpect(j, leases["r2"], newEndRecord(lifecycle.StateDone))
 	s.expectRuns(j, lifecycle.Query{Open: true, After: "r2"}, "r1", "r0")
 	_, err := j.Find(s.ctx, lifecycle.Query{After: "unknown"})
 	s.expectErrorKind(err, lifecycle.NotFound)
@@ -118,7 +118,7 @@ func (s *journalSuite) testFindPagination() {
 
 func (s *journalSuite) testRemove() {
 	j, other := s.store.Open(), s.store.Open()
-	head := func() lifecycle.Head {
+	head := func() lifecycle.RunSummary {
 		s.Helper()
 		heads := s.mustFind(other, lifecycle.Query{})
 		if len(heads) != 1 {
@@ -133,7 +133,7 @@ func (s *journalSuite) testRemove() {
 	s.expectErrorKind(other.Remove(s.ctx, stale), lifecycle.Precondition) // open
 
 	lease = s.mustAcquire(j, target, "r1", alice)
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done))
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone))
 	ended := head()
 	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.Conflict) // driven
 	s.requireNoError(j.Release(s.ctx, lease))
@@ -171,7 +171,7 @@ func (s *journalSuite) testWait() {
 	expectWakeup("", 0, func() { s.appendAndExpect(j, lease, newPlanRecord(target)) })
 	seen := expectWakeup("r1", 0, func() {})
 	seen = expectWakeup("r1", seen, func() { s.requireNoError(j.Signal(s.ctx, "r1", lifecycle.Request{Action: "cancel"})) })
-	expectWakeup("r1", seen, func() { s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done)) })
+	expectWakeup("r1", seen, func() { s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone)) })
 	_, err := j.Wait(s.ctx, "../r1", 0)
 	s.expectErrorKind(err, lifecycle.Invalid)
 }

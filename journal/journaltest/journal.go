@@ -146,7 +146,7 @@ func fullRecords() []lifecycle.Record {
 			Kind: lifecycle.Unavailable, Message: awkward,
 		},
 		{Type: lifecycle.RecordResume, Actor: "admin"},
-		{Time: noon.Add(time.Hour), Type: lifecycle.RecordEnd, State: lifecycle.NeedsHuman, Message: awkward},
+		{Time: noon.Add(time.Hour), Type: lifecycle.RecordEnd, State: lifecycle.StateNeedsHuman, Message: awkward},
 	}
 }
 
@@ -228,7 +228,7 @@ func (s *journalSuite) testUnfinishedRunBlocksTarget() {
 	s.requireNoError(other.Release(s.ctx, s.mustAcquire(other, "ncn-w002", "r3", bob))) // another target is free
 
 	lease = s.mustAcquire(other, target, "r1", bob)
-	s.appendAndExpect(other, lease, newEndRecord(lifecycle.Failed))
+	s.appendAndExpect(other, lease, newEndRecord(lifecycle.StateFailed))
 	s.requireNoError(other.Release(s.ctx, lease))
 	s.appendAndExpect(j, s.mustAcquire(j, target, "r2", alice), newPlanRecord(target))
 }
@@ -238,8 +238,8 @@ func (s *journalSuite) testRetriedRunIsOpen() {
 	j := s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
 	s.appendAndExpect(j, lease, newPlanRecord(target))
-	for _, last := range []lifecycle.Record{{Type: lifecycle.RecordResume}, newEndRecord(lifecycle.Open)} {
-		s.appendAndExpect(j, lease, newEndRecord(lifecycle.Failed))
+	for _, last := range []lifecycle.Record{{Type: lifecycle.RecordResume}, newEndRecord(lifecycle.StateOpen)} {
+		s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
 		s.appendAndExpect(j, lease, last)
 		s.requireNoError(j.Release(s.ctx, lease))
 		_, err := j.Acquire(s.ctx, target, "r2", bob)
@@ -285,31 +285,31 @@ func (s *journalSuite) testOldLeaseIsRefused() {
 	old := s.mustAcquire(j, target, "r1", alice)
 	s.appendAndExpect(j, old, newPlanRecord(target))
 	s.requireNoError(j.Release(s.ctx, old))
-	s.appendAndExpect(j, old, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	s.appendAndExpect(j, old, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
 	lease := s.mustAcquire(j, target, "r1", alice)
-	s.appendAndExpect(j, old, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	s.appendAndExpect(j, old, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
 	s.expectEqualJSON("records after two refused appends", len(s.mustReadRecords(j, "r1")), 1)
 
 	s.requireNoError(j.Release(s.ctx, old)) // superseded: must not release the new lease
 	_, err := s.store.Open().Acquire(s.ctx, target, "r1", bob)
 	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done))
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone))
 }
 
 func (s *journalSuite) testForeignLeaseIsRefused() {
 	j, other := s.store.Open(), s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
 	s.appendAndExpect(j, lease, newPlanRecord(target))
-	s.appendAndExpect(other, lease, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	s.appendAndExpect(other, lease, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
 	forged := lease
 	forged.Epoch++
-	s.appendAndExpect(j, forged, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	s.appendAndExpect(j, forged, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
 	forged = lease
 	forged.Target = "ncn-w002"
-	s.appendAndExpect(j, forged, newEndRecord(lifecycle.Done), lifecycle.Conflict)
-	s.appendAndExpect(j, lifecycle.Lease{}, newEndRecord(lifecycle.Done), lifecycle.Conflict)
+	s.appendAndExpect(j, forged, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
+	s.appendAndExpect(j, lifecycle.Lease{}, newEndRecord(lifecycle.StateDone), lifecycle.Conflict)
 	s.requireNoError(other.Release(s.ctx, lease)) // not its own: no error, and no effect
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done))
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone))
 	s.expectEqualJSON("records", len(s.mustReadRecords(other, "r1")), 2)
 }
 
@@ -358,8 +358,8 @@ func (s *journalSuite) testTakeoverAfterCrash() {
 	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: alice})
 	taken := s.mustAcquire(other, target, "r1", bob)
 	s.expectEqualJSON("lease of the successor", taken, lifecycle.Lease{Target: target, Run: "r1", Owner: bob, Epoch: 2})
-	s.appendAndExpect(other, lease, newEndRecord(lifecycle.Failed), lifecycle.Conflict)
-	s.appendAndExpect(other, taken, newEndRecord(lifecycle.Done))
+	s.appendAndExpect(other, lease, newEndRecord(lifecycle.StateFailed), lifecycle.Conflict)
+	s.appendAndExpect(other, taken, newEndRecord(lifecycle.StateDone))
 	var got [][2]int64
 	for _, rec := range s.mustReadRecords(s.store.Open(), "r1") {
 		got = append(got, [2]int64{rec.Rev, rec.Epoch})
@@ -377,11 +377,11 @@ func (s *journalSuite) testExpiredLease() {
 	s.store.Expire(j)
 	taken := s.mustAcquire(other, target, "r1", bob)
 	s.expectEqualJSON("epoch of the successor", taken.Epoch, int64(2))
-	s.appendAndExpect(j, old, newEndRecord(lifecycle.Failed), lifecycle.Conflict)
+	s.appendAndExpect(j, old, newEndRecord(lifecycle.StateFailed), lifecycle.Conflict)
 	s.requireNoError(j.Release(s.ctx, old))
 	_, err := j.Acquire(s.ctx, target, "r1", alice)
 	s.expectLockedBy(err, lifecycle.LockedError{Resource: target, Run: "r1", Owner: bob})
-	s.appendAndExpect(other, taken, newEndRecord(lifecycle.Done))
+	s.appendAndExpect(other, taken, newEndRecord(lifecycle.StateDone))
 	s.expectEqualJSON("records", len(s.mustReadRecords(j, "r1")), 2)
 }
 
@@ -408,13 +408,13 @@ func (s *journalSuite) testCanceledContext() {
 	s.appendAndExpect(j, lease, newPlanRecord(target))
 	ctx, cancel := context.WithCancel(s.ctx)
 	cancel()
-	s.expectErrorKind(j.Append(ctx, lease, newEndRecord(lifecycle.Done)), lifecycle.Canceled)
+	s.expectErrorKind(j.Append(ctx, lease, newEndRecord(lifecycle.StateDone)), lifecycle.Canceled)
 	_, err := j.Acquire(ctx, "ncn-w002", "r2", alice)
 	s.expectErrorKind(err, lifecycle.Canceled)
 	_, err = j.Records(ctx, "r1")
 	s.expectErrorKind(err, lifecycle.Canceled)
-	s.expectErrorKind(j.Holds(ctx, lease), lifecycle.Canceled)
-	s.expectErrorKind(j.Remove(ctx, lifecycle.Head{Run: "r1"}), lifecycle.Canceled)
+	s.expectErrorKind(j.CheckLease(ctx, lease), lifecycle.Canceled)
+	s.expectErrorKind(j.Remove(ctx, lifecycle.RunSummary{Run: "r1"}), lifecycle.Canceled)
 	_, err = j.Wait(ctx, "r1", 0)
 	s.expectErrorKind(err, lifecycle.Canceled)
 	_, err = j.Find(ctx, lifecycle.Query{})
@@ -525,7 +525,7 @@ func (s *journalSuite) testSignals() {
 	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", alice), newPlanRecord(target))
 	s.expectSignals(j, "r1", nil)
 	want := []lifecycle.Request{
-		{Action: "cancel", Actor: "bob", Because: "lunch\n<&>", Time: noon},
+		{Action: "cancel", Actor: "bob", Reason: "lunch\n<&>", Time: noon},
 		{Action: "cancel", Actor: "carol", Time: noon.Add(-time.Hour)},
 	}
 	for _, req := range want {
@@ -556,7 +556,7 @@ func (s *journalSuite) testPrune() {
 		lease, first, last := s.mustAcquire(j, target, run, alice), newPlanRecord(target), newEndRecord(state)
 		first.Plan.Kind, first.Time, last.Time = kind, day(on), day(on).Add(time.Hour)
 		s.appendAndExpect(j, lease, first)
-		if state != lifecycle.Open {
+		if state != lifecycle.StateOpen {
 			s.appendAndExpect(j, lease, last)
 			s.requireNoError(j.Release(s.ctx, lease))
 		}
@@ -570,14 +570,14 @@ func (s *journalSuite) testPrune() {
 		s.expectEqualJSON(fmt.Sprintf("runs pruned before day %d", before), got, want)
 	}
 	prune(100)
-	begin(0, "old-rollout", "rollout-1", "job/test", lifecycle.Failed)
-	begin(1, "w1-first", target, "rebuild", lifecycle.Failed)
-	begin(2, "w1-drain", target, "drain", lifecycle.Done) // the last of its kind
-	begin(3, "w1-second", target, "rebuild", lifecycle.Done)
-	begin(3, "w2-failed", "ncn-w002", "rebuild", lifecycle.Failed) // and no later run is done
-	open := begin(4, "rollout", "rollout-2", "job/test", lifecycle.Open)
-	begin(5, "w1-third", target, "rebuild", lifecycle.Done) // may belong to the open rollout
-	begin(6, "w1-fourth", target, "rebuild", lifecycle.Done)
+	begin(0, "old-rollout", "rollout-1", "job/test", lifecycle.StateFailed)
+	begin(1, "w1-first", target, "rebuild", lifecycle.StateFailed)
+	begin(2, "w1-drain", target, "drain", lifecycle.StateDone) // the last of its kind
+	begin(3, "w1-second", target, "rebuild", lifecycle.StateDone)
+	begin(3, "w2-failed", "ncn-w002", "rebuild", lifecycle.StateFailed) // and no later run is done
+	open := begin(4, "rollout", "rollout-2", "job/test", lifecycle.StateOpen)
+	begin(5, "w1-third", target, "rebuild", lifecycle.StateDone) // may belong to the open rollout
+	begin(6, "w1-fourth", target, "rebuild", lifecycle.StateDone)
 	s.requireNoError(j.Signal(s.ctx, "w1-first", lifecycle.Request{Action: "cancel"}))
 
 	prune(0)
@@ -587,7 +587,7 @@ func (s *journalSuite) testPrune() {
 	s.expectErrorKind(err, lifecycle.NotFound)
 	s.expectRuns(s.store.Open(), lifecycle.Query{}, "w1-fourth", "w1-third", "rollout", "w2-failed", "w1-drain")
 
-	last := newEndRecord(lifecycle.Done)
+	last := newEndRecord(lifecycle.StateDone)
 	last.Time = day(7)
 	s.appendAndExpect(j, open, last)
 	driven := s.mustAcquire(j, target, "w1-third", bob) // continued after its end
@@ -627,7 +627,7 @@ func (s *journalSuite) writeFinishedRun(j lifecycle.Journal, target, run string,
 	s.Helper()
 	lease := s.mustAcquire(j, target, run, alice)
 	s.appendAndExpect(j, lease, first)
-	s.appendAndExpect(j, lease, newEndRecord(lifecycle.Done))
+	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateDone))
 	s.requireNoError(j.Release(s.ctx, lease))
 }
 
@@ -641,7 +641,7 @@ func (s *journalSuite) mustAcquire(j lifecycle.Journal, target, run, owner strin
 // appendAndExpect appends rec, and expects the given error kind, or success. CheckLease must agree with Append.
 func (s *journalSuite) appendAndExpect(j lifecycle.Journal, lease lifecycle.Lease, rec lifecycle.Record, want ...lifecycle.Kind) {
 	s.Helper()
-	holds := j.Holds(s.ctx, lease)
+	holds := j.CheckLease(s.ctx, lease)
 	err := j.Append(s.ctx, lease, rec)
 	if len(want) > 0 {
 		s.expectErrorKind(holds, want[0])

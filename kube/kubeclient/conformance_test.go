@@ -27,7 +27,7 @@ func runConformanceSuite(t *testing.T, world *fakes.Cluster, c *kubeclient.Clien
 	t.Helper()
 	k := world.Kubernetes()
 	kubetest.Run(t, kubetest.Harness{
-		API: c, Node: "ncn-w001", Object: object, Forget: k.Forget,
+		API: c, Node: "ncn-w001", Object: object, Compact: k.Compact,
 		AddPod:    func(_ context.Context, p kube.Pod) error { k.AddPod(p); return nil },
 		AddBudget: func(_ context.Context, b kube.Budget) error { k.AddBudget(b); return nil },
 	})
@@ -123,7 +123,7 @@ func runRebuildChecks(t *testing.T, c *kubeclient.Client) {
 		require.NoError(t, err, name)
 		require.True(t, ok, "%s: %s", name, why)
 	}
-	_, err = kube.Out(c)(ctx)
+	_, err = kube.UnavailableNodes(c)(ctx)
 	require.NoError(t, err)
 }
 
@@ -134,20 +134,20 @@ func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c *kubeclient.Client
 	k.AddWorkload(newWorkload("web", 2, "ncn-w002", "ncn-w003"))
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Name: "web"}, MinAvailable: "2",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
-	k.AllowOverride("default")
+	k.AllowBudgetOverride("default")
 	p, err := kube.Predict(ctx, c, "ncn-w002")
 	require.NoError(t, err)
-	require.True(t, slices.ContainsFunc(p.Blocked(), func(f kube.PodForecast) bool { return strings.HasPrefix(f.Pod.Name, "web-") }))
-	m, err := kube.Remember(ctx, c, "ncn-w002")
+	require.True(t, slices.ContainsFunc(p.BlockedPods(), func(f kube.PodForecast) bool { return strings.HasPrefix(f.Pod.Name, "web-") }))
+	m, err := kube.SnapshotNode(ctx, c, "ncn-w002")
 	require.NoError(t, err)
-	require.NoError(t, kube.Drain(ctx, c, "ncn-w002", kube.WithTimeout(time.Minute), kube.WithPoll(100*time.Millisecond),
+	require.NoError(t, kube.Drain(ctx, c, "ncn-w002", kube.WithTimeout(time.Minute), kube.WithPollInterval(100*time.Millisecond),
 		kube.WithPolicy(kube.Policy{
 			EmptyDir: true, Default: kube.Rule{Action: kube.Skip},
-			Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Because: "a test"}},
+			Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "a test"}},
 		})))
 	require.Empty(t, podsToEvict(world, "ncn-w002", "default"))
 	off := func(context.Context) (bool, error) { return true, nil }
-	require.NoError(t, kube.Remove(ctx, c, m, kube.WithProof(off)))
+	require.NoError(t, kube.RemoveNode(ctx, c, m, kube.WithPowerOffProof(off)))
 	_, err = c.Node(ctx, "ncn-w002")
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }

@@ -33,7 +33,7 @@ var testPodsPolicy = kube.WithPolicy(kube.Policy{
 
 // newWorkload returns a workload whose first pods are on the given nodes.
 func newWorkload(name string, replicas int, on ...string) fakes.Workload {
-	return fakes.Workload{Kind: "Deployment", Namespace: "default", Name: name, Replicas: replicas, Takes: shortInterval, On: on}
+	return fakes.Workload{Kind: "Deployment", Namespace: "default", Name: name, Replicas: replicas, StopTime: shortInterval, On: on}
 }
 
 func repeatString(s string, n int) []string {
@@ -69,7 +69,7 @@ func TestDrain(t *testing.T) {
 	require.Len(t, podsToEvict(world, "ncn-w001", "default"), 30)
 	p, err := kube.Predict(t.Context(), c, "ncn-w001", testPodsPolicy)
 	require.NoError(t, err)
-	require.Empty(t, p.Blocked())
+	require.Empty(t, p.BlockedPods())
 	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
 	require.Empty(t, podsToEvict(world, "ncn-w001", "default"))
 	n, _ := world.Kubernetes().Node("ncn-w001")
@@ -111,7 +111,7 @@ func TestDrainBlocked(t *testing.T) {
 			t.Parallel()
 			var told progressRecorder
 			world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
-			c := startAPIServer(t, fakekube.Config{Cluster: world, OnWire: told.recordRequest}).newClient(t)
+			c := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: told.recordRequest}).newClient(t)
 			k := world.Kubernetes()
 			k.AddWorkload(newWorkload("web", 2, "ncn-w001", "ncn-w002"))
 			for _, b := range budgets {
@@ -121,7 +121,7 @@ func TestDrainBlocked(t *testing.T) {
 			before := k.Pods()
 			node, _ := k.Node("ncn-w001")
 			const poll, deadline = 4 * time.Second, 10 * time.Second
-			err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy, kube.WithPoll(poll), kube.WithProgress(told.recordProgress))
+			err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(deadline), testPodsPolicy, kube.WithPollInterval(poll), kube.WithProgress(told.recordProgress))
 			require.ErrorIs(t, err, lifecycle.Timeout)
 			pod := podsToEvict(world, "ncn-w001", "default")[0]
 			require.ErrorContains(t, err, pod.Name)
@@ -146,7 +146,7 @@ func TestDrainOverARestart(t *testing.T) {
 	var once sync.Once
 	kill := make(chan struct{})
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 50 * time.Millisecond})
-	s := startAPIServer(t, fakekube.Config{Cluster: world, OnWire: func(e fakekube.Event) {
+	s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: func(e fakekube.Event) {
 		seen.countRequest(e)
 		if e.Resource == "pods/eviction" && seen.evictions.Load() >= middle {
 			once.Do(func() { close(kill) })
@@ -156,7 +156,7 @@ func TestDrainOverARestart(t *testing.T) {
 	world.Kubernetes().AddWorkload(newWorkload("web", pods, repeatString("ncn-w001", pods)...))
 	drained := make(chan error, 1)
 	go func() {
-		drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPoll(100*time.Millisecond),
+		drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond),
 			kube.WithWorkers(2))
 	}()
 	<-kill
@@ -202,10 +202,10 @@ func TestDrainOfADeletedNode(t *testing.T) {
 	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	k := world.Kubernetes()
 	w := newWorkload("web", 5, repeatString("ncn-w001", 5)...)
-	w.Takes = time.Second
+	w.StopTime = time.Second
 	k.AddWorkload(w)
 	var once sync.Once
-	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPoll(100*time.Millisecond),
+	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond),
 		kube.WithProgress(func(p kube.Progress) {
 			if p.Evicting > 0 {
 				once.Do(func() { k.RemoveNode("ncn-w001") })
@@ -227,16 +227,16 @@ func TestDrainHeldByAFinalizer(t *testing.T) {
 	w.Grace = time.Second
 	k.AddWorkload(w)
 	stuck := podsToEvict(world, "ncn-w001", "default")[0]
-	k.Stuck(stuck.Ref(), "example.com/hold")
-	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy, kube.WithPoll(100*time.Millisecond))
+	k.SetFinalizers(stuck.Ref(), "example.com/hold")
+	err := kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(10*time.Second), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond))
 	require.ErrorIs(t, err, lifecycle.Timeout)
 	require.ErrorContains(t, err, stuck.Name)
 	require.ErrorContains(t, err, "the pod is ending")
 	left := podsToEvict(world, "ncn-w001", "default")
 	require.Len(t, left, 1)
 	require.Equal(t, stuck.UID, left[0].UID)
-	k.Stuck(stuck.Ref())
-	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy, kube.WithPoll(100*time.Millisecond)))
+	k.SetFinalizers(stuck.Ref())
+	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(30*time.Second), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond)))
 }
 
 // requestCounter counts the requests.
@@ -262,7 +262,7 @@ func TestDrainOf500Pods(t *testing.T) {
 	}
 	var seen requestCounter
 	world := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3, EvictTime: 20 * time.Millisecond})
-	s := startAPIServer(t, fakekube.Config{Cluster: world, OnWire: seen.countRequest})
+	s := startAPIServer(t, fakekube.Config{Cluster: world, OnEvent: seen.countRequest})
 	world.Kubernetes().AddWorkload(newWorkload("web", 500, repeatString("ncn-w001", 500)...))
 	began := time.Now()
 	require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
@@ -368,10 +368,10 @@ func TestWebhookRefusesEviction(t *testing.T) {
 			defer server.Close()
 			s := &apiServer{address: server.Listener.Addr().String(), server: server}
 			policy := kube.Policy{
-				Default: kube.Rule{Action: kube.Skip}, Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Because: "test"}},
+				Default: kube.Rule{Action: kube.Skip}, Namespaces: map[string]kube.Rule{"default": {Action: kube.Delete, Reason: "test"}},
 			}
 			require.NoError(t, kube.Drain(t.Context(), s.newClient(t), "ncn-w001", kube.WithPolicy(policy),
-				kube.WithPoll(10*time.Millisecond), kube.WithTimeout(time.Minute), kube.WithProgress(func(p kube.Progress) {
+				kube.WithPollInterval(10*time.Millisecond), kube.WithTimeout(time.Minute), kube.WithProgress(func(p kube.Progress) {
 					if strings.Contains(p.String(), "guard.example") {
 						named.Store(true)
 					}

@@ -163,7 +163,7 @@ func TestWhatAnErrorCarries(t *testing.T) {
 	err := evict(t.Context(), kubeclient.Load(cfg))
 	var blocked *kube.BlockedError
 	require.ErrorAs(t, err, &blocked)
-	require.Equal(t, &kube.BlockedError{Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", After: time.Minute}, blocked)
+	require.Equal(t, &kube.BlockedError{Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", RetryAfter: time.Minute}, blocked)
 	require.Less(t, time.Since(began), 50*time.Second, "what blocks is told at once; client-go would sleep for Retry-After")
 
 	_, cfg = startTestServer(t, statusHandler(410, metav1.StatusReasonExpired, "too old resource version: 5 (9)", nil))

@@ -30,7 +30,7 @@ type Harness struct {
 	// Object selects an existing object. The zero query skips the check that reads objects.
 	Object kube.ObjectQuery
 	// Compact makes the server discard all resource versions up to now. Nil skips the check of expired versions.
-	Forget func()
+	Compact func()
 	// Wait is the time limit for effects, and Poll the polling interval. Defaults: 10 s and 10 ms.
 	Wait, Poll time.Duration
 }
@@ -54,7 +54,7 @@ func (c Check) Run(tb TB, h Harness) {
 	tb.Helper()
 	h.Namespace = cmp.Or(h.Namespace, "kubetest")
 	h.Wait, h.Poll = cmp.Or(h.Wait, 10*time.Second), cmp.Or(h.Poll, 10*time.Millisecond)
-	c.run(&suite{conformance.Named(tb, c.Name), h, fmt.Sprintf("t%d", nameCounter.Add(1))})
+	c.run(&suite{conformance.WithPrefix(tb, c.Name), h, fmt.Sprintf("t%d", nameCounter.Add(1))})
 }
 
 // nameCounter makes the names of objects unique within the process.

@@ -118,12 +118,12 @@ func testWatchReturnsCallerError(s *suite) {
 }
 
 func testWatchExpiredVersion(s *suite) {
-	if s.Forget == nil {
+	if s.Compact == nil {
 		return
 	}
 	from := s.listPods(s.ownPodsQuery()).Version
 	s.createPod("a")
-	s.Forget()
+	s.Compact()
 	err := s.API.WatchPods(s.Context(), s.ownPodsQuery(), from, func(kube.PodChange) error { return errStopWatch })
 	var gone *kube.GoneError
 	if !errors.As(err, &gone) {
@@ -226,7 +226,7 @@ func testConcurrentEvictionsRespectBudget(s *suite) {
 
 func testFinishedPodIgnoresBudget(s *suite) {
 	p := s.createPod("a", func(p *kube.Pod) { p.Phase = kube.Succeeded })
-	if !p.Finished() {
+	if !p.IsFinished() {
 		s.Fatalf("AddPod: the pod's phase is %s", p.Phase)
 	}
 	s.createBudget("all", kube.Budget{MinAvailable: "1"})

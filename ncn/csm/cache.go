@@ -30,7 +30,7 @@ type Cache struct {
 
 var (
 	_ lifecycle.Credentials = (*Cache)(nil)
-	_ lifecycle.Forgetter   = (*Cache)(nil)
+	_ lifecycle.Invalidator = (*Cache)(nil)
 )
 
 // NewCache returns a cache that keeps the credentials of source for keep; 0 means one minute. NewCache does no I/O, and the
@@ -81,16 +81,16 @@ func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential]
 	return k
 }
 
-// Forget removes a refused credential from the cache, and does not cache the answer to a request in progress. The next call
-// asks the source again. If the source is a [lifecycle.Forgetter], its copy is invalidated first.
-func (c *Cache) Forget(name string) {
-	if f, ok := c.source.(lifecycle.Forgetter); ok {
-		f.Forget(name) // first, or else the source could return its old secret to this cache
+// Invalidate removes a refused credential from the cache, and does not cache the answer to a request in progress. The next call
+// asks the source again. If the source is a [lifecycle.Invalidator], its copy is invalidated first.
+func (c *Cache) Invalidate(name string) {
+	if f, ok := c.source.(lifecycle.Invalidator); ok {
+		f.Invalidate(name) // first, or else the source could return its old secret to this cache
 	}
 	c.mu.Lock()
 	k := c.entries[name]
 	c.mu.Unlock()
 	if k != nil {
-		k.Drop()
+		k.Invalidate()
 	}
 }

@@ -18,7 +18,7 @@ type Chain []lifecycle.Credentials
 
 var (
 	_ lifecycle.Credentials = Chain(nil)
-	_ lifecycle.Forgetter   = Chain(nil)
+	_ lifecycle.Invalidator = Chain(nil)
 )
 
 // Credential returns the first credential of that name. Kinds: NotFound when no source has the credential (the text has the
@@ -46,11 +46,11 @@ func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycl
 	return none, lifecycle.Errorf(lifecycle.NotFound, "", "", "none of %d sources has %.100q; store it in one of them: %s", len(c), name, strings.Join(said, "; "))
 }
 
-// Forget removes the credential from every source that caches credentials.
-func (c Chain) Forget(name string) {
+// Invalidate removes the credential from every source that caches credentials.
+func (c Chain) Invalidate(name string) {
 	for _, source := range c {
-		if f, ok := source.(lifecycle.Forgetter); ok {
-			f.Forget(name)
+		if f, ok := source.(lifecycle.Invalidator); ok {
+			f.Invalidate(name)
 		}
 	}
 }

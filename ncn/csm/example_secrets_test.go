@@ -100,7 +100,7 @@ func ExampleNewCache() {
 		_, _ = cache.Credential(context.Background(), "bmc/x3000c0s1b0")
 	}
 	fmt.Println(asked)
-	cache.Forget("bmc/x3000c0s1b0") // it was refused
+	cache.Invalidate("bmc/x3000c0s1b0") // it was refused
 	_, _ = cache.Credential(context.Background(), "bmc/x3000c0s1b0")
 	fmt.Println(asked)
 	// Output:

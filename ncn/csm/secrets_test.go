@@ -367,7 +367,7 @@ func (a *countingCredentials) Credential(ctx context.Context, name string) (life
 	return cred, err
 }
 
-func (a *countingCredentials) Forget(name string) { a.forgot = append(a.forgot, name) }
+func (a *countingCredentials) Invalidate(name string) { a.forgot = append(a.forgot, name) }
 
 func TestChain(t *testing.T) {
 	first, second := &countingCredentials{Credentials: credentialMap{"a": newCredential("u", "first")}}, &countingCredentials{Credentials: credentialMap{"a": newCredential("u", "second"), "b": newCredential("u", "b")}}
@@ -390,7 +390,7 @@ func TestChain(t *testing.T) {
 		_, err = bad.Credential(t.Context(), "c")
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
-	csm.Chain{first, credentialMap{}, second}.Forget("a")
+	csm.Chain{first, credentialMap{}, second}.Invalidate("a")
 	require.Equal(t, []string{"a"}, first.forgot)
 	require.Equal(t, []string{"a"}, second.forgot)
 }
@@ -416,15 +416,15 @@ func TestCache(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		require.Equal(t, "two", password("a"))
 		store["a"] = newCredential("u", "three")
-		cache.Forget("b")
-		cache.Forget("nobody")
+		cache.Invalidate("b")
+		cache.Invalidate("nobody")
 		require.Equal(t, "two", password("a"))
-		cache.Forget("a")
+		cache.Invalidate("a")
 		require.Equal(t, "three", password("a"))
 		require.Equal(t, []string{"b", "nobody", "a"}, source.forgot)
 
 		delete(store, "a")
-		cache.Forget("a")
+		cache.Invalidate("a")
 		for range 2 { // an error is not kept
 			n := source.n
 			_, err := cache.Credential(t.Context(), "a")
@@ -458,7 +458,7 @@ func TestCacheUnderWay(t *testing.T) {
 		source.mu.Lock()
 		store["a"] = newCredential("u", "new")
 		source.mu.Unlock()
-		cache.Forget("a") // the answer under way has the old one
+		cache.Invalidate("a") // the answer under way has the old one
 		close(source.hold)
 		wg.Wait()
 		cred, err := cache.Credential(t.Context(), "a")

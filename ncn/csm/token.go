@@ -60,8 +60,8 @@ func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error
 // once more.
 func (t *Tokens) fetchToken(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
 	token, end, err = t.requestToken(ctx)
-	if f, ok := t.cfg.Credentials.(lifecycle.Forgetter); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
-		f.Forget(t.cfg.Name)
+	if f, ok := t.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
+		f.Invalidate(t.cfg.Name)
 		return t.requestToken(ctx)
 	}
 	return token, end, err

@@ -94,7 +94,7 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 	groups := map[string][]kube.Pod{}
 	for _, p := range pods {
 		labelled := p.Namespace == servicesNamespace && p.Labels[etcdClusterLabel] != ""
-		if p.Finished() || !labelled && p.Labels["app"] != "etcd" && p.Annotations[defaultContainer] != "etcd" {
+		if p.IsFinished() || !labelled && p.Labels["app"] != "etcd" && p.Annotations[defaultContainer] != "etcd" {
 			continue
 		}
 		key := p.Namespace + "/"

@@ -208,7 +208,7 @@ func pullOnAllNodes(ctx context.Context, exec lifecycle.Runner, nodes []lifecycl
 		close(told)
 	}()
 	for what := range told {
-		lifecycle.Notify(ctx, "the images of Nexus", what)
+		lifecycle.NotifyWaiting(ctx, "the images of Nexus", what)
 	}
 	return failed
 }
@@ -243,7 +243,7 @@ func listOtherWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
 			cmp.Or(joinReasons(unfit), "none is in Kubernetes"))
 	}
 	if len(unfit) > 0 {
-		lifecycle.Notify(ctx, "the images of Nexus", "not pulled where it cannot start: "+joinReasons(unfit))
+		lifecycle.NotifyWaiting(ctx, "the images of Nexus", "not pulled where it cannot start: "+joinReasons(unfit))
 	}
 	return workers, nil
 }

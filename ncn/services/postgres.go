@@ -149,7 +149,7 @@ func readPostgres(ctx context.Context, api kube.Objects, o kube.Object, pods []k
 		c.instances = *body.Spec.Instances
 	}
 	for _, p := range pods {
-		if p.Namespace == o.Namespace && p.Labels[spiloCluster] == o.Name && !p.Finished() {
+		if p.Namespace == o.Namespace && p.Labels[spiloCluster] == o.Name && !p.IsFinished() {
 			c.members = append(c.members, readMember(p))
 		}
 	}

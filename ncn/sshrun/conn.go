@@ -201,8 +201,8 @@ func (r *Runner) retireConn(t *peerConns, c *conn) {
 // more.
 func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
 	c, err := r.dialOnce(ctx, p, tr)
-	if f, ok := r.cfg.Credentials.(lifecycle.Forgetter); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
-		f.Forget(r.cfg.Credential)
+	if f, ok := r.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
+		f.Invalidate(r.cfg.Credential)
 		return r.dialOnce(ctx, p, tr)
 	}
 	return c, err

@@ -41,7 +41,7 @@ func newJumpHost(cfg Config) *jumpHost {
 // JumpHostBootIDs returns the Linux boot IDs of the jump hosts, so that a caller can tell whether a
 // node is one of them. A jump host that runs no commands, or does not answer, is left out.
 func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
-	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", Reads: true}
+	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", ReadOnly: true}
 	for j := r.jump; j != nil; j = j.jump {
 		within, cancel := j.withTimeout(ctx)
 		out, err := j.Run(within, lifecycle.Node{Name: "jump", Addr: j.peer.dialAddress()}, cmd)

@@ -251,7 +251,7 @@ type cachingCredentials struct {
 	forgotten int
 }
 
-func (k *cachingCredentials) Forget(string) { k.pem, k.forgotten = k.now, k.forgotten+1 }
+func (k *cachingCredentials) Invalidate(string) { k.pem, k.forgotten = k.now, k.forgotten+1 }
 
 func privateKeyPEM(t *testing.T, seed string) string {
 	t.Helper()

@@ -37,7 +37,7 @@ func TestRepeatedSetup(t *testing.T) {
 						tries.Add(1)
 					}
 					if p.ToBMC && p.Type == message && (always || p.Client == 1) {
-						return fakebmc.Verdict{Again: 1}
+						return fakebmc.Verdict{Duplicates: 1}
 					}
 					return fakebmc.Verdict{}
 				})
@@ -95,7 +95,7 @@ func TestNoEndOfRefusedLogins(t *testing.T) {
 		}
 	}()
 	r.bmc.Host = front.LocalAddr().String()
-	err = power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPoll(10*time.Millisecond, 10*time.Millisecond), power.WithTimeout(3*time.Second))
+	err = power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(10*time.Millisecond, 10*time.Millisecond), power.WithTimeout(3*time.Second))
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.LessOrEqual(t, logins.Load(), int32(3), "refused logins: the BMC locks the user out")
 }

@@ -39,7 +39,7 @@ func Example() {
 	if err := power.SetBoot(ctx, ctl, bmc, power.Boot{Device: power.PXE, EFI: true}); err != nil {
 		fmt.Println(err)
 	}
-	if err := power.TurnOn(ctx, ctl, bmc, power.WithPoll(time.Millisecond, time.Second)); err != nil {
+	if err := power.TurnOn(ctx, ctl, bmc, power.WithPollInterval(time.Millisecond, time.Second)); err != nil {
 		fmt.Println(err)
 	}
 	state, err := ctl.State(ctx, bmc)

@@ -15,7 +15,7 @@ func DecodeBootFlags(flags []byte, invalid bool) power.Boot { return decodeBootF
 func EncodeBootFlags(b power.Boot) ([]byte, error) { return encodeBootFlags(b) }
 
 // JoinAddress joins host and port.
-func JoinAddress(host string, port int) (string, error) { return bmcpeer.Join(host, port) }
+func JoinAddress(host string, port int) (string, error) { return bmcpeer.JoinHostPort(host, port) }
 
 // AcceptsLastPacket feeds packets to a session before, during and after its setup, and reports whether the last was taken.
 func AcceptsLastPacket(sent, received [][]byte) (taken bool, err error) {

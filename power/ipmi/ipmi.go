@@ -34,7 +34,7 @@ const (
 type Config struct {
 	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A credential is cached while the
 	// BMC accepts it. When the BMC refuses it, the credential is looked up again, after invalidating it if Credentials is a
-	// [lifecycle.Forgetter].
+	// [lifecycle.Invalidator].
 	Credentials lifecycle.Credentials
 
 	CipherSuites []int         // 17 or 3, in order of preference (IPMI v2.0, table 22-20); default: 17, 3

@@ -74,7 +74,7 @@ func newBMCFixture(t *testing.T, m *powertest.Machine, cfg ipmi.Config, change .
 	r := &bmcFixture{machine: m, vault: &countingCredentials{}}
 	conf := fakebmc.Config{
 		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password),
-		OnWire: func(e fakebmc.Event) {
+		OnEvent: func(e fakebmc.Event) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			r.seen = append(r.seen, e)
@@ -105,13 +105,13 @@ func (r *bmcFixture) insertRelay(t *testing.T, rule func(fakebmc.Packet) fakebmc
 }
 
 // eventsOfKind returns what the BMC saw, of these kinds.
-func (r *bmcFixture) eventsOfKind(kinds ...fakebmc.What) []fakebmc.Event {
+func (r *bmcFixture) eventsOfKind(kinds ...fakebmc.EventType) []fakebmc.Event {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []fakebmc.Event
 	for _, e := range r.seen {
 		for _, k := range kinds {
-			if e.What == k {
+			if e.Type == k {
 				out = append(out, e)
 			}
 		}
@@ -129,13 +129,13 @@ func TestConformance(t *testing.T) {
 			defer silent.Close()
 			powertest.Run(t, powertest.Harness{
 				Controller: r.ctl, BMC: r.bmc, UUID: uuid, Poll: time.Millisecond, Wait: 2 * time.Second,
-				Silent: power.BMC{Name: name, Host: silent.LocalAddr().String()},
+				UnreachableBMC: power.BMC{Name: name, Host: silent.LocalAddr().String()},
 			})
 			opened, closed := r.eventsOfKind(fakebmc.SessionOpened), r.eventsOfKind(fakebmc.SessionClosed)
 			require.Len(t, closed, len(opened), "every session is closed")
 			require.Zero(t, r.srv.Sessions())
 			for _, e := range opened {
-				require.Equal(t, fakebmc.Event{BMC: power.BMC{Name: name}, What: fakebmc.SessionOpened, User: user, Suite: suite}, e)
+				require.Equal(t, fakebmc.Event{BMC: power.BMC{Name: name}, Type: fakebmc.SessionOpened, User: user, Suite: suite}, e)
 			}
 			require.Equal(t, 2, r.vault.asked, "once for each of two addresses, as long as it is accepted")
 		})
@@ -178,9 +178,9 @@ func TestLostAnswerIsResolved(t *testing.T) {
 		return true, nil
 	}}
 	r := newBMCFixture(t, m, ipmi.Config{Timeout: time.Second})
-	require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, power.WithPoll(time.Millisecond, time.Millisecond), power.WithSettle(time.Millisecond)))
+	require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, power.WithPollInterval(time.Millisecond, time.Millisecond), power.WithSettleTime(time.Millisecond)))
 	require.Equal(t, []power.Action{power.ActionOff}, m.Actions())
-	commands := r.eventsOfKind(fakebmc.Commanded)
+	commands := r.eventsOfKind(fakebmc.ChassisCommand)
 	require.Len(t, commands, 1)
 	require.True(t, commands[0].Lost)
 }
@@ -242,7 +242,7 @@ func TestLateAndRepeated(t *testing.T) {
 			if p.ToBMC {
 				return fakebmc.Verdict{}
 			}
-			return fakebmc.Verdict{Again: 1}
+			return fakebmc.Verdict{Duplicates: 1}
 		})
 		for range 5 {
 			state, err := r.ctl.State(t.Context(), r.bmc)
@@ -660,10 +660,10 @@ func TestSetBootBytes(t *testing.T) {
 
 // power.SetBoot notices that a BMC drops the UEFI bit.
 func TestBootFlagsLost(t *testing.T) {
-	m := &powertest.Machine{Keep: func(b power.Boot) power.Boot { b.EFI = false; return b }}
+	m := &powertest.Machine{BootFilter: func(b power.Boot) power.Boot { b.EFI = false; return b }}
 	r := newBMCFixture(t, m, ipmi.Config{})
 	err := power.SetBoot(t.Context(), r.ctl, r.bmc, power.Boot{Device: power.PXE, EFI: true},
-		power.WithPoll(time.Millisecond, time.Millisecond), power.WithQuiet(5*time.Millisecond))
+		power.WithPollInterval(time.Millisecond, time.Millisecond), power.WithRetryInterval(5*time.Millisecond))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, `it keeps "pxe, legacy, next boot only" after 3 writes`)
 }
@@ -672,7 +672,7 @@ func TestBootFlagsLost(t *testing.T) {
 func TestIgnoredCommand(t *testing.T) {
 	m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > 2, nil }}
 	r := newBMCFixture(t, m, ipmi.Config{})
-	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPoll(time.Millisecond, 5*time.Millisecond), power.WithQuiet(20*time.Millisecond)))
+	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(20*time.Millisecond)))
 	require.Len(t, m.Actions(), 3)
 }
 

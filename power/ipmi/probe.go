@@ -16,9 +16,9 @@ import (
 // Suites is the result of [Probe].
 type Suites struct {
 	Offered []int // cipher suites that the BMC lists, ascending; nil if the BMC does not answer that query
-	// Zero reports that the BMC grants sessions without authentication, integrity and encryption (cipher suite 0), so that a user
+	// AcceptsCipherZero reports that the BMC grants sessions without authentication, integrity and encryption (cipher suite 0), so that a user
 	// name is enough to log in. Disable cipher suite 0 in the BMC's own tool.
-	Zero bool
+	AcceptsCipherZero bool
 }
 
 // String returns the result as one line.
@@ -27,7 +27,7 @@ func (s Suites) String() string {
 	if s.Offered != nil {
 		offered = fmt.Sprintf("lists the cipher suites %v", s.Offered)
 	}
-	if s.Zero {
+	if s.AcceptsCipherZero {
 		return offered + ", and accepts cipher suite 0: anybody who knows a user name can log in, disable it"
 	}
 	return offered + ", and refuses cipher suite 0"
@@ -54,7 +54,7 @@ const (
 // Kinds: Invalid for a malformed address, Unavailable when the BMC answers neither query, Canceled.
 func Probe(ctx context.Context, addr string) (Suites, error) {
 	const op = "ipmi.Probe"
-	target, err := bmcpeer.Join(addr, defaultPort)
+	target, err := bmcpeer.JoinHostPort(addr, defaultPort)
 	if err != nil {
 		return Suites{}, lifecycle.Errorf(lifecycle.Invalid, op, addr, "%w", err)
 	}
@@ -68,7 +68,7 @@ func Probe(ctx context.Context, addr string) (Suites, error) {
 	defer stop()
 
 	found := Suites{Offered: queryCipherSuites(ctx, conn)}
-	if found.Zero, err = acceptsCipherZero(ctx, conn); err != nil && (found.Offered == nil || ctx.Err() != nil) {
+	if found.AcceptsCipherZero, err = acceptsCipherZero(ctx, conn); err != nil && (found.Offered == nil || ctx.Err() != nil) {
 		if end := ctx.Err(); errors.Is(end, context.Canceled) {
 			return Suites{}, lifecycle.Errorf(lifecycle.Canceled, op, addr, "stopped while waiting for an answer: %w", end)
 		}

@@ -24,7 +24,7 @@ func TestProbe(t *testing.T) {
 	}{
 		{"good", nil, false, ipmi.Suites{Offered: []int{3, 17}}},
 		{"only 17", []int{17}, false, ipmi.Suites{Offered: []int{17}}},
-		{"accepts 0", nil, true, ipmi.Suites{Offered: []int{0, 3, 17}, Zero: true}},
+		{"accepts 0", nil, true, ipmi.Suites{Offered: []int{0, 3, 17}, AcceptsCipherZero: true}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites, c.SuiteZero = tt.suites, tt.zero })

@@ -43,7 +43,7 @@ func (c *Controller) withSession(ctx context.Context, op string, bmc power.BMC, 
 	s, err := c.loginWithRetry(ctx, op, bmc, p)
 	if err != nil {
 		if caller.Err() != nil {
-			return bmcpeer.Interrupted(caller.Err(), op, bmc, "open a session")
+			return bmcpeer.InterruptedError(caller.Err(), op, bmc, "open a session")
 		}
 		return err
 	}
@@ -62,7 +62,7 @@ func (c *Controller) loginWithRetry(ctx context.Context, op string, bmc power.BM
 	}
 	s, err = c.openSession(ctx, op, bmc, p, p.Login.Credential)
 	if lifecycle.KindOf(err) == lifecycle.Unauthenticated {
-		p.Login.Drop()
+		p.Login.Invalidate()
 	}
 	return s, err
 }

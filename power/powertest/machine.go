@@ -34,11 +34,11 @@ type Call struct {
 // keeps every boot override. Set the fields before the first call. A Machine is safe for concurrent use, and starts no goroutines
 // and no timers.
 type Machine struct {
-	Initial power.State                 // default: off
-	UUID    string                      // default: none
-	Delay   time.Duration               // from a command to its effect
-	OffFor  time.Duration               // how long ActionCycle leaves the machine off
-	Keep    func(power.Boot) power.Boot // changes an override before the BMC stores it; default: unchanged
+	Initial    power.State                 // default: off
+	UUID       string                      // default: none
+	Delay      time.Duration               // from a command to its effect
+	OffFor     time.Duration               // how long ActionCycle leaves the machine off
+	BootFilter func(power.Boot) power.Boot // changes an override before the BMC stores it; default: unchanged
 
 	// Hook decides whether a call takes effect, and which error it returns. nil means (true, nil). To simulate a lost answer,
 	// return true and an error of kind Unknown. To simulate an ignored command, return false and nil.
@@ -122,8 +122,8 @@ func (m *Machine) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) erro
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.Keep != nil {
-		b = m.Keep(b)
+	if m.BootFilter != nil {
+		b = m.BootFilter(b)
 	}
 	m.boot = b
 	return err

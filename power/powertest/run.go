@@ -17,12 +17,12 @@ type TB = conformance.TB
 // Harness is the subject of [Run]: a Controller, and a BMC whose machine may be turned off and on. The other fields declare known
 // differences of the BMC.
 type Harness struct {
-	Controller power.Controller
-	BMC        power.BMC
-	UUID       string        // the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
-	Silent     power.BMC     // an address that does not answer; without Host, that test is skipped
-	Wait       time.Duration // time limit for the effect of a command; default: 10 s
-	Poll       time.Duration // polling interval; default: 10 ms
+	Controller     power.Controller
+	BMC            power.BMC
+	UUID           string        // the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
+	UnreachableBMC power.BMC     // an address that does not answer; without Host, that test is skipped
+	Wait           time.Duration // time limit for the effect of a command; default: 10 s
+	Poll           time.Duration // polling interval; default: 10 ms
 
 	NoCycle      bool // ActionCycle is refused (the BMC does not implement it)
 	CycleTurnsOn bool // ActionCycle turns on a machine that is off, instead of refusing
@@ -54,7 +54,7 @@ func Run(tb TB, h Harness) {
 	s.testCanceledContext()
 	s.testConcurrentReads()
 	s.testPowerFunctions()
-	if h.Silent.Host != "" {
+	if h.UnreachableBMC.Host != "" {
 		s.testUnreachableBMC()
 	}
 	if err := s.Controller.SetBoot(tb.Context(), h.BMC, power.Boot{Device: power.DeviceNone}); err != nil {
@@ -279,7 +279,7 @@ func (s suite) testPowerFunctions() {
 	s.Helper()
 	wait := []power.Option{
 		power.WithTimeout(10 * s.Wait), // a function may send several commands, and wait a retry interval after each
-		power.WithPoll(s.Poll, 10*s.Poll), power.WithQuiet(s.Wait / 4), power.WithSettle(s.Poll),
+		power.WithPollInterval(s.Poll, 10*s.Poll), power.WithRetryInterval(s.Wait / 4), power.WithSettleTime(s.Poll),
 	}
 	boot := power.Boot{Device: power.PXE, EFI: !s.LosesEFI}
 	for _, step := range []struct {
@@ -317,8 +317,8 @@ func (s suite) testUnreachableBMC() {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), s.Wait)
 	defer cancel()
-	_, err := s.Controller.State(ctx, s.Silent)
+	_, err := s.Controller.State(ctx, s.UnreachableBMC)
 	s.assertKind("State where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
-	err = s.Controller.Do(ctx, s.Silent, power.ActionOff)
+	err = s.Controller.Do(ctx, s.UnreachableBMC, power.ActionOff)
 	s.assertKind("Do where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
 }

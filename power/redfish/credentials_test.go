@@ -37,7 +37,7 @@ func (m *cachingCredentials) Credential(ctx context.Context, what string) (lifec
 	return cred, err
 }
 
-func (m *cachingCredentials) Forget(what string) {
+func (m *cachingCredentials) Invalidate(what string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.forgot = append(m.forgot, what)

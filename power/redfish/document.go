@@ -146,7 +146,7 @@ func resolveLocalLink(link, addr string) (string, error) {
 	if u.Scheme == "" && u.Host == "" {
 		return u.EscapedPath(), nil
 	}
-	host, err := bmcpeer.Join(u.Host, defaultPort)
+	host, err := bmcpeer.JoinHostPort(u.Host, defaultPort)
 	if u.Scheme != "https" || err != nil || host != addr {
 		return "", elsewhere
 	}

@@ -33,7 +33,7 @@ const (
 type Config struct {
 	// Credentials looks up "bmc/<name>", where name is power.BMC.Name, or Host if Name is empty. A credential is cached while the
 	// BMC accepts it. When the BMC refuses it, the credential is looked up again, after invalidating it if Credentials is a
-	// [lifecycle.Forgetter].
+	// [lifecycle.Invalidator].
 	Credentials lifecycle.Credentials
 
 	// HTTP sets the proxy, the dialer and tracing; nil is allowed. An *http.Transport is copied for each BMC. Any other
@@ -50,11 +50,11 @@ type Config struct {
 	// or Id. An entry is required for a BMC that lists several machines, and checked for one that lists a single machine.
 	Systems map[string]string
 
-	Auth    Auth          // default: Basic, or Session if the BMC does not offer Basic
-	Port    int           // TCP port for hosts without one; default: 443
-	Timeout time.Duration // for one operation, from connection to answer; at most 2 min; default: 20 s
-	MaxBody int64         // maximum size of an answer in bytes; default: 1 MiB
-	Idle    time.Duration // how long idle connections stay open; negative closes them at once; default: 10 s
+	Auth        Auth          // default: Basic, or Session if the BMC does not offer Basic
+	Port        int           // TCP port for hosts without one; default: 443
+	Timeout     time.Duration // for one operation, from connection to answer; at most 2 min; default: 20 s
+	MaxBody     int64         // maximum size of an answer in bytes; default: 1 MiB
+	IdleTimeout time.Duration // how long idle connections stay open; negative closes them at once; default: 10 s
 }
 
 // Controller is a power.Controller for Redfish. Make one with [New], and close it. A Controller is safe for concurrent use;
@@ -88,7 +88,7 @@ func New(cfg Config) *Controller {
 	cfg.Port = cmp.Or(cfg.Port, defaultPort)
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.MaxBody = cmp.Or(cfg.MaxBody, defaultMaxBody)
-	cfg.Idle = cmp.Or(cfg.Idle, defaultIdle)
+	cfg.IdleTimeout = cmp.Or(cfg.IdleTimeout, defaultIdle)
 	return &Controller{cfg: cfg, configErr: cfg.validate()}
 }
 

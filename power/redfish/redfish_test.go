@@ -79,7 +79,7 @@ func newBMCFixture(t *testing.T, m *powertest.Machine, p fakebmc.Personality, ch
 	var err error
 	r.srv, err = fakebmc.ServeRedfish(fakebmc.RedfishConfig{
 		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password), Personality: p, CallTimeout: time.Second,
-		OnWire: func(e fakebmc.RedfishEvent) {
+		OnEvent: func(e fakebmc.RedfishEvent) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
 			r.seen = append(r.seen, e)
@@ -124,8 +124,8 @@ func (r *bmcFixture) receivedResetTypes() (out []string) {
 }
 
 var quick = []power.Option{
-	power.WithTimeout(5 * time.Second), power.WithPoll(time.Millisecond, 5*time.Millisecond), power.WithQuiet(100 * time.Millisecond),
-	power.WithSettle(time.Millisecond),
+	power.WithTimeout(5 * time.Second), power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(100 * time.Millisecond),
+	power.WithSettleTime(time.Millisecond),
 }
 
 // The suite passes with every simulated BMC model whose differences a Harness can declare.
@@ -139,8 +139,8 @@ func TestConformance(t *testing.T) {
 		{name: "obeys"},
 		{name: "sessions", change: func(c *redfish.Config) { c.Auth = redfish.Session }},
 		{name: "session only", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1}},
-		{name: "late", personality: fakebmc.Personality{Late: 20 * time.Millisecond}},
-		{name: "slow", personality: fakebmc.Personality{Slow: time.Millisecond}},
+		{name: "late", personality: fakebmc.Personality{WriteDelay: 20 * time.Millisecond}},
+		{name: "slow", personality: fakebmc.Personality{ResponseDelay: time.Millisecond}},
 		{name: "wants If-Match", personality: fakebmc.Personality{WantsIfMatch: true}},
 		{name: "wants a strong If-Match", personality: fakebmc.Personality{WantsIfMatch: true, WeakETag: true}},
 		{name: "wants the settings object", personality: fakebmc.Personality{WantsSettings: true}},
@@ -172,7 +172,7 @@ func TestConformance(t *testing.T) {
 			h.UUID = uuid
 			h.Controller, h.BMC, h.Poll, h.Wait = r.ctl, r.bmc, time.Millisecond, time.Second
 			if tt.name == "obeys" {
-				h.Silent = power.BMC{Name: name, Host: silent.Addr().String()}
+				h.UnreachableBMC = power.BMC{Name: name, Host: silent.Addr().String()}
 			}
 			powertest.Run(t, h)
 			_, most := r.srv.Connections()
@@ -229,7 +229,7 @@ func TestBootLadder(t *testing.T) {
 		{"weak ETag", fakebmc.Personality{WantsIfMatch: true, WeakETag: true}, []string{sys + full, sys + full + ` W/"0"`, sys + full + ` "0"`}, ""},
 		{"settings", fakebmc.Personality{WantsSettings: true}, []string{strings.TrimSpace(sys), strings.TrimSpace(sys), sd + full}, ""},
 		{"501", fakebmc.Personality{NotImplemented: []string{"Boot"}}, []string{sys + full, sys + less}, lifecycle.Invalid},
-		{"late", fakebmc.Personality{Late: time.Hour}, []string{sys + full}, ""},
+		{"late", fakebmc.Personality{WriteDelay: time.Hour}, []string{sys + full}, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, tt.personality)
@@ -242,7 +242,7 @@ func TestBootLadder(t *testing.T) {
 			if diff := cmp.Diff(tt.want, got); diff != "" {
 				t.Errorf("writes (-want +got):\n%s", diff)
 			}
-			if err == nil && tt.personality.Late == 0 {
+			if err == nil && tt.personality.WriteDelay == 0 {
 				kept, err := r.ctl.Boot(t.Context(), r.bmc)
 				require.NoError(t, err)
 				require.Equal(t, power.Boot{Device: power.PXE, EFI: true}, kept)
@@ -299,15 +299,15 @@ func TestPersonality(t *testing.T) {
 		{name: "ignores writes, off", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on, commands sent: 3"},
 		{name: "ignores writes, on", personality: fakebmc.Personality{IgnoresWrites: true}, machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off, commands sent: 3"},
 		{name: "ignores writes, cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout},
-		{name: "ignores writes, native cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.Cycle, opts: append(short, power.WithNative()), kind: lifecycle.Unknown, message: "the cycle command was accepted, and its effect was not observed"},
+		{name: "ignores writes, native cycle", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: power.Cycle, opts: append(short, power.WithNativeCycle()), kind: lifecycle.Unknown, message: "the cycle command was accepted, and its effect was not observed"},
 		{name: "ignores writes, boot", personality: fakebmc.Personality{IgnoresWrites: true}, machine: on(), do: setBoot, kind: lifecycle.Unavailable, message: `it keeps "no override" after 3 writes`},
-		{name: "lies that it is on, off", personality: fakebmc.Personality{Lies: power.On}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on", sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff)},
-		{name: "lies that it is on, cycle", personality: fakebmc.Personality{Lies: power.On}, machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout, sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff)},
-		{name: "lies that it is off, on", personality: fakebmc.Personality{Lies: power.Off}, machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off", sent: actionList(power.ActionOn, power.ActionOn, power.ActionOn)},
-		{name: "late, off", personality: fakebmc.Personality{Late: 50 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
-		{name: "late, cycle", personality: fakebmc.Personality{Late: 50 * time.Millisecond}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
-		{name: "late, boot", personality: fakebmc.Personality{Late: 50 * time.Millisecond}, machine: on(), do: setBoot},
-		{name: "501, native cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(), do: power.Cycle, opts: []power.Option{power.WithNative()}, kind: lifecycle.Invalid, message: "501"},
+		{name: "lies that it is on, off", personality: fakebmc.Personality{FixedPowerState: power.On}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "last seen on", sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff)},
+		{name: "lies that it is on, cycle", personality: fakebmc.Personality{FixedPowerState: power.On}, machine: on(), do: power.Cycle, opts: short, kind: lifecycle.Timeout, sent: actionList(power.ActionOff, power.ActionOff, power.ActionOff)},
+		{name: "lies that it is off, on", personality: fakebmc.Personality{FixedPowerState: power.Off}, machine: off(), do: power.TurnOn, opts: short, kind: lifecycle.Timeout, message: "last seen off", sent: actionList(power.ActionOn, power.ActionOn, power.ActionOn)},
+		{name: "late, off", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
+		{name: "late, cycle", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
+		{name: "late, boot", personality: fakebmc.Personality{WriteDelay: 50 * time.Millisecond}, machine: on(), do: setBoot},
+		{name: "501, native cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(), do: power.Cycle, opts: []power.Option{power.WithNativeCycle()}, kind: lifecycle.Invalid, message: "501"},
 		{name: "501, cycle", personality: fakebmc.Personality{NotImplemented: []string{"PowerCycle"}}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
 		{name: "501, off", personality: fakebmc.Personality{NotImplemented: []string{"ForceOff"}}, machine: on(), do: power.TurnOff, kind: lifecycle.Invalid},
 		{name: "501, boot", personality: fakebmc.Personality{NotImplemented: []string{"Boot"}}, machine: on(), do: setBoot, kind: lifecycle.Invalid, message: "501"},
@@ -320,7 +320,7 @@ func TestPersonality(t *testing.T) {
 				return power.SetBoot(ctx, c, b, power.Boot{Device: power.PXE}, o...)
 			}},
 		{name: "session only, cycle", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
-		{name: "slow, off", personality: fakebmc.Personality{Slow: 20 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
+		{name: "slow, off", personality: fakebmc.Personality{ResponseDelay: 20 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
 		{name: "no ForceOff, off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, kind: lifecycle.Invalid, message: "it offers On, GracefulShutdown"},
 		{name: "no ForceOff, soft off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftOnly()}, sent: actionList(power.ActionSoftOff)},
 		{name: "503 while it boots, off", personality: fakebmc.Personality{Booting: 2}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
@@ -503,7 +503,7 @@ func TestRenewal(t *testing.T) {
 	})
 	t.Run("no session left", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{SessionOnly: true, Sessions: 1})
-		release := r.srv.TakeSessions()
+		release := r.srv.OccupySessionSlots()
 		err := r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 		require.ErrorContains(t, err, "exceeding the limit")
@@ -537,7 +537,7 @@ func TestRestart(t *testing.T) {
 
 			require.NoError(t, same.Close())
 			conf.Certificate = nil
-			conf.OnWire = func(e fakebmc.RedfishEvent) { t.Errorf("sent to somebody else: %v", e) }
+			conf.OnEvent = func(e fakebmc.RedfishEvent) { t.Errorf("sent to somebody else: %v", e) }
 			other, err := fakebmc.ServeRedfish(conf)
 			require.NoError(t, err)
 			defer other.Close()

@@ -150,7 +150,7 @@ func (t *session) refreshCredential(ctx context.Context, refused error) error {
 
 // unauthenticatedError returns the error for a refused user or password.
 func (t *session) unauthenticatedError(a response) error {
-	t.cred.Drop()
+	t.cred.Invalidate()
 	return t.errorf(lifecycle.Unauthenticated, "the BMC at %s does not know user %q, or not with this password%s: check the credential bmc/%s",
 		t.addr, t.cred.Username, t.redactedErrorText(a), t.bmc)
 }

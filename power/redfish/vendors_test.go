@@ -67,7 +67,7 @@ func withVendor(t *testing.T, p fakebmc.Personality, f func(*testing.T, *vendorB
 }
 
 func busyPersonality(of string, status int, id string) fakebmc.Personality {
-	return fakebmc.Personality{Busy: fakebmc.Refusal{Of: of, For: 90 * time.Second, Status: status, MessageID: id}}
+	return fakebmc.Personality{Busy: fakebmc.BusyResponse{Match: of, For: 90 * time.Second, Status: status, MessageID: id}}
 }
 
 func TestRebuildBehindVendors(t *testing.T) {

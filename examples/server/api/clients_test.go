@@ -193,7 +193,7 @@ func TestPageInChromium(t *testing.T) {
 
 func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 	flash := func(ctx context.Context) error {
-		lifecycle.Notify(ctx, "the firmware", hostileHTML)
+		lifecycle.NotifyWaiting(ctx, "the firmware", hostileHTML)
 		time.Sleep(10 * time.Minute)
 		return lifecycle.Internal.Errorf("%s\n  the second line of the output", hostileHTML)
 	}
@@ -213,7 +213,7 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		for ; ; time.Sleep(30 * time.Second) {
 			status, err := e.Jobs.Get(t.Context(), id)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.Open, status.State, status.Message)
+			require.Equal(t, lifecycle.StateOpen, status.State, status.Message)
 			reply := e.sendRequest(api.Read, "GET", "/lifecycle/runs/"+status.Hosts[host].Run, "")
 			var run api.RunProgress
 			_ = json.Unmarshal(reply.Body.Bytes(), &run) // the host may have no run yet
@@ -231,7 +231,7 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		"master boots": func() {
 			hosts, err := lifecycle.ExpandHosts("ncn-s[001-003]", "ncn-m[001-003]", "ncn-w[001-005]")
 			require.NoError(t, err)
-			submit(ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{Width: 2}})
+			submit(ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 2}})
 			runUntilStep(5, "boot-script")
 		},
 		"upgrade ends": func() {
@@ -240,8 +240,8 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		},
 		"plug-in waits": func() {
 			submit(maintenance.Session{
-				Hosts: []string{"ncn-w001"}, State: maintenance.StateWaiting, At: maintenance.Time{Time: time.Now()},
-				Workflow: "default", Actions: []maintenance.Action{{Plugin: "flash", Type: maintenance.Host}},
+				Hosts: []string{"ncn-w001"}, State: maintenance.StateWaiting, StartAt: maintenance.Time{Time: time.Now()},
+				Workflow: "default", Actions: []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost}},
 			})
 			runUntilStep(0, "action-flash")
 		},
@@ -249,7 +249,7 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		"half of the compute nodes": func() {
 			e.createComputeGroups()
 			for _, i := range []int{77, 310} {
-				e.world.Compute().Break(e.world.Compute().Nodes()[i], fakes.NotConfigured)
+				e.world.Compute().SetBootFault(e.world.Compute().Nodes()[i], fakes.NotConfigured)
 			}
 			submit(crus.Spec{
 				StartingLabel: "starting", UpgradingLabel: "upgrading", FailedLabel: "failed",

@@ -41,7 +41,7 @@ func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended
 	const key = "upgrade"
 	c, ok := r.changes[key]
 	if !ok {
-		nodes.Break(nodes.Nodes()[3], fakes.NotConfigured)
+		nodes.SetBootFault(nodes.Nodes()[3], fakes.NotConfigured)
 		c.reply = r.sendRequest(r.admin, "POST", "/apis/crus/session", readCRUSSample(t, sampleBody))
 		if r.changes == nil {
 			r.changes = map[string]nodeChange{}
@@ -116,7 +116,7 @@ func crusRows() map[string]rowCheck {
 		}),
 		"procedure | quiesce by the workload manager": said("All nodes quiesced in step 1: moving to QUIESCED"),
 		"procedure | take out of service": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
-			require.Equal(t, 30, c.MostOut())
+			require.Equal(t, 30, c.MaxUnavailable())
 		}),
 		"procedure | BOS reboot with the template": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
 			for _, x := range c.Nodes() {
@@ -131,7 +131,7 @@ func crusRows() map[string]rowCheck {
 			}
 		}),
 		"procedure | each group ends before the next begins": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, ended crus.Status) {
-			require.Equal(t, 30, c.MostOut())
+			require.Equal(t, 30, c.MaxUnavailable())
 			require.Less(t, slices.Index(ended.Messages, "Began the boot session for step 0: moving to BOOTING"),
 				slices.Index(ended.Messages, "Quiesce requested in step 1: moving to QUIESCING"))
 		}),

@@ -15,12 +15,12 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 	var all []time.Duration
 	byGroup := map[string][]time.Duration{}
 	for _, h := range j.Hosts {
-		if h.State == job.Done {
+		if h.State == job.HostDone {
 			took := h.Ended.Sub(h.Started)
 			all, byGroup[h.Group] = append(all, took), append(byGroup[h.Group], took)
 		}
 	}
-	if all == nil || j.State != lifecycle.Open || j.Paused+j.Halted+j.Canceled != "" {
+	if all == nil || j.State != lifecycle.StateOpen || j.Paused+j.Halted+j.Canceled != "" {
 		return 0, false
 	}
 	overall, typical := medianDuration(all), map[string]time.Duration{}
@@ -34,16 +34,16 @@ func estimateTimeLeft(j job.Status, now time.Time) (left time.Duration, ok bool)
 			queue = h.Group
 		}
 		switch h.State {
-		case job.Running:
+		case job.HostRunning:
 			queues[queue] = slices.Insert(queues[queue], 0, max(0, needs-now.Sub(h.Started)))
-		case job.Waiting:
+		case job.HostWaiting:
 			queues[queue] = append(queues[queue], needs)
 		}
 	}
 	for group, queue := range queues {
-		width := max(1, j.Policy.Width)
+		width := max(1, j.Policy.MaxConcurrent)
 		if j.Policy.Serial {
-			width = min(width, cmp.Or(j.Policy.GroupWidth[group], j.Policy.PerGroup, width))
+			width = min(width, cmp.Or(j.Policy.MaxByGroup[group], j.Policy.MaxPerGroup, width))
 		}
 		left += estimateMakespan(queue, width)
 	}

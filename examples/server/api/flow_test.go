@@ -59,7 +59,7 @@ func rebuildByCurl(t *testing.T, name string) {
 	kube, ok := l.Cluster().Kubernetes().Node(name)
 	require.True(t, ok)
 	require.False(t, kube.Unschedulable)
-	require.Empty(t, l.Verdict())
+	require.Empty(t, l.Violations())
 	runs, err := r.site.Journal.Find(t.Context(), lifecycle.Query{})
 	require.NoError(t, err)
 	require.Len(t, runs, 22, "a job and the run of its node for each request")
@@ -93,7 +93,7 @@ func TestClientHangsUp(t *testing.T) {
 	require.NoError(t, err)
 	boots := 0
 	for _, e := range events {
-		if e.Face == lab.World && e.What == lab.Booted && e.Node == "ncn-w001" {
+		if e.Source == lab.World && e.What == lab.Booted && e.Node == "ncn-w001" {
 			boots++
 		}
 	}
@@ -110,8 +110,8 @@ func TestNodeThatWaitsInARollout(t *testing.T) {
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/v1/maintenance/", later).code)
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/reboot", "").code)
 
-	r.lab.Cluster().TakeOut("ops", "a broken DIMM", "ncn-w003") // the rollout waits for it
-	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, Policy: rollout.Policy{Width: 1}}
+	r.lab.Cluster().TakeOutOfService("ops", "a broken DIMM", "ncn-w003") // the rollout waits for it
+	spec := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}, Policy: rollout.Policy{MaxConcurrent: 1}}
 	id, err := r.site.Jobs().Submit(t.Context(), spec)
 	require.NoError(t, err)
 	for _, verb := range []string{"reboot", "wipe"} {
@@ -128,7 +128,7 @@ func TestNodeThatWaitsInARollout(t *testing.T) {
 // A job that starts no node says why.
 func TestJobThatWaits(t *testing.T) {
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 3}), nil)
-	r.lab.Cluster().TakeOut("ops", "a broken DIMM", "ncn-w003")
+	r.lab.Cluster().TakeOutOfService("ops", "a broken DIMM", "ncn-w003")
 	created := r.sendRequest(r.admin, "POST", "/ncn/reboot", `{"hosts":["ncn-w001","ncn-w002"]}`)
 	require.Equal(t, 202, created.code, created.body)
 	location := created.header.Get("Location")
@@ -137,7 +137,7 @@ func TestJobThatWaits(t *testing.T) {
 		answer := r.sendRequest(r.read, "GET", location, "")
 		require.Equal(t, 200, answer.code, answer.body)
 		require.NoError(t, json.Unmarshal([]byte(answer.body), &status))
-		return status.WaitsFor
+		return status.WaitReason
 	}
 	require.Contains(t, waitsFor(), "ncn-w003 (cordoned by")
 	require.Equal(t, 200, r.sendRequest(r.admin, "POST", location+"/pause", "").code)
@@ -183,7 +183,7 @@ func TestRepeatedSession(t *testing.T) {
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
 	const body = `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","actions":[{"plugin":"os_upgrade","type":"host"}]}`
 	r.notes.failOn("os_upgrade ncn-w001")
-	r.lab.Cluster().TakeOut("ops", "a broken DIMM", "ncn-w002") // the session waits for it
+	r.lab.Cluster().TakeOutOfService("ops", "a broken DIMM", "ncn-w002") // the session waits for it
 	first := r.sendRequest(r.admin, "POST", "/v1/maintenance/", body)
 	require.Equal(t, 200, first.code, first.body)
 	var s struct {
@@ -196,7 +196,7 @@ func TestRepeatedSession(t *testing.T) {
 	require.Equal(t, 409, other.code, other.body)
 	require.Contains(t, other.body, s.ID)
 
-	r.lab.Cluster().Return("ncn-w002")
+	r.lab.Cluster().ReturnToService("ncn-w002")
 	session := &session{id: s.ID}
 	r.waitForSession(t, session)
 	r.notes.failOn("")

@@ -83,7 +83,7 @@ func (s *Server) createJob(op ncn.Op) Handler {
 	return Handle(func(c *Call, in JobRequest) (_ job.Status, err error) {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
-			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{Width: 1},
+			BootTimeoutSeconds: int(in.BootTimeout), Policy: rollout.Policy{MaxConcurrent: 1},
 			Configuration: in.Configuration, Waive: in.Waive,
 			Unreachable: in.Unreachable, Backup: in.Backup,
 		}

@@ -56,7 +56,7 @@ func (n *recordingPlugins) failOn(what string) {
 }
 
 func (n *recordingPlugins) maintenanceConfig(folder string) maintenance.Config {
-	return maintenance.Config{Source: n, Folder: folder, Plugins: map[string]maintenance.Plugin{
+	return maintenance.Config{Source: n, DownloadDir: folder, Plugins: map[string]maintenance.Plugin{
 		"prepare": n.newPlugin(), "esw_upgrade": n.newPlugin(), "os_upgrade": n.newPlugin(), "finalize": n.newPlugin(),
 	}}
 }
@@ -220,7 +220,7 @@ func maintenanceRows() map[string]rowCheck {
 		"request | maintenance_at": func(t require.TestingT, r *serverFixture) {
 			_, d := handleAsync(t, r, `{}`)
 			require.Equal(t, "MAINTENANCE", d.State)
-			require.Contains(t, d.Job.WaitsFor, "2999")
+			require.Contains(t, d.Job.WaitReason, "2999")
 		},
 		"request | workflow": refused(`{"workflow": "vnf"}`),
 		"request | metadata": did("prepare Queens <nil>"),
@@ -242,7 +242,7 @@ func maintenanceRows() map[string]rowCheck {
 		"responses and future | state": expectSession(func(t require.TestingT, s session) { require.Equal(t, "MAINTENANCE_DONE", s.states[2]) }),
 		"responses and future | detail of the steps run": expectSession(func(t require.TestingT, s session) {
 			at := slices.IndexFunc(s.failed.Job.Hosts, func(h job.HostStatus) bool { return h.Name == nova2 })
-			require.Equal(t, job.Failed, s.failed.Job.Hosts[at].State)
+			require.Equal(t, job.HostFailed, s.failed.Job.Hosts[at].State)
 			require.Contains(t, s.failed.Job.Hosts[at].Message, "os_upgrade "+nova2+" is broken")
 			require.Equal(t, lifecycle.OutcomeDone, s.failed.Job.Hosts[at].Steps[0].Outcome)
 		}),
@@ -250,7 +250,7 @@ func maintenanceRows() map[string]rowCheck {
 			s := r.runSessionLifecycle(t)
 			records, err := r.site.Journal.Records(context.Background(), s.id)
 			require.NoError(t, err)
-			require.Equal(t, lifecycle.Done, lifecycle.Summarize(records).State)
+			require.Equal(t, lifecycle.StateDone, lifecycle.Summarize(records).State)
 		},
 	}
 }

@@ -66,7 +66,7 @@ func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 	all, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
 	for _, h := range slices.Backward(all) {
 		records, err := r.site.Journal.Records(ctx, h.Run)
-		if err != nil || slices.ContainsFunc(runs, func(old lifecycle.Head) bool { return old.Run == h.Run }) || records[0].Plan.Target != host {
+		if err != nil || slices.ContainsFunc(runs, func(old lifecycle.RunSummary) bool { return old.Run == h.Run }) || records[0].Plan.Target != host {
 			continue
 		}
 		c.args = string(records[0].Plan.Args)
@@ -196,7 +196,7 @@ func (r *serverFixture) waitForJob(t require.TestingT, answer reply) job.Status 
 		now := r.sendRequest(r.read, "GET", answer.header.Get("Location"), "")
 		require.Equal(t, 200, now.code, now.body)
 		require.NoError(t, json.Unmarshal([]byte(now.body), &status))
-		if status.State != lifecycle.Open {
+		if status.State != lifecycle.StateOpen {
 			return status
 		}
 		require.True(t, time.Now().Before(end), "the job did not end: %s", now.body)
@@ -216,7 +216,7 @@ func (r *serverFixture) runJob(t require.TestingT, kind, host string) job.Status
 		r.changes[key] = c
 	}
 	status := r.waitForJob(t, c.reply)
-	require.Equal(t, lifecycle.Done, status.State, status.Message)
+	require.Equal(t, lifecycle.StateDone, status.State, status.Message)
 	require.NotEqual(t, c.was.BootID, r.findNode(host).BootID)
 	return status
 }
@@ -233,7 +233,7 @@ func jobRows(kind, host string) map[string]rowCheck {
 			require.Equal(t, "test", status.Labels["for"])
 			require.Len(t, status.Hosts, 1)
 			require.Equal(t, host, status.Hosts[0].Name)
-			require.Equal(t, job.Done, status.Hosts[0].State)
+			require.Equal(t, job.HostDone, status.Hosts[0].State)
 			require.NotEmpty(t, status.Hosts[0].Steps)
 		},
 		where + "DELETE " + path + "/{id}": func(t require.TestingT, r *serverFixture) {
@@ -311,7 +311,7 @@ func ncnRows() map[string]rowCheck {
 	upgraded := func(kind string) rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
 			status := r.waitForJob(t, r.sendRequest(r.admin, "POST", "/ncn/"+kind+"/post-upgrade", ""))
-			require.Equal(t, lifecycle.Done, status.State, status.Message)
+			require.Equal(t, lifecycle.StateDone, status.State, status.Message)
 			world := r.lab.Cluster()
 			if kind == "storage" {
 				require.Equal(t, []string{"node-exporter", "alertmanager"}, world.CephServices())

@@ -132,12 +132,12 @@ func (s *Server) listNextCommands(j job.Status) (commands []string) {
 		return []string{"ncnctl continue " + j.ID + "   # on another node"}
 	}
 	for _, h := range j.Hosts {
-		if h.State.IsFailure() && h.State != job.Canceled && len(commands) < maxAdvisedHosts {
+		if h.State.IsFailure() && h.State != job.HostCanceled && len(commands) < maxAdvisedHosts {
 			commands = append(commands, "ncnctl show "+h.Name)
 		}
 	}
-	isPaused := j.State == lifecycle.Open && j.Paused != ""
-	canReopen := j.State != lifecycle.Open && j.State != lifecycle.Done && j.Spec != nil // a single run has no spec
+	isPaused := j.State == lifecycle.StateOpen && j.Paused != ""
+	canReopen := j.State != lifecycle.StateOpen && j.State != lifecycle.StateDone && j.Spec != nil // a single run has no spec
 	if isPaused || canReopen {
 		commands = append(commands, "ncnctl continue "+j.ID)
 	}

@@ -41,7 +41,7 @@ func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 		e.serveJobs(t)
 		hosts, err := lifecycle.ExpandHosts("ncn-m[002-003]", "ncn-w[001-008]")
 		require.NoError(t, err)
-		spec := ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{Width: 2}}
+		spec := ncn.Spec{Op: ncn.OpUpgrade, Hosts: hosts, Role: ncn.AnyRole, Policy: rollout.Policy{MaxConcurrent: 2}}
 		id, err := e.Jobs.Submit(t.Context(), spec)
 		require.NoError(t, err)
 		require.Nil(t, getJSON[api.JobProgress](t, e, "/jobs/"+id).SecondsLeft, "no host is done")
@@ -54,8 +54,8 @@ func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 			return nil
 		}))
 		end := getJSON[api.JobProgress](t, e, "/jobs/"+id)
-		require.Equal(t, lifecycle.Done, end.Job.State, end.Job.Message)
-		assert.InEpsilon(t, end.Job.Last.Sub(early.Now).Seconds(), *early.SecondsLeft, 0.35)
+		require.Equal(t, lifecycle.StateDone, end.Job.State, end.Job.Message)
+		assert.InEpsilon(t, end.Job.Updated.Sub(early.Now).Seconds(), *early.SecondsLeft, 0.35)
 		assert.Nil(t, end.SecondsLeft)
 		assert.Empty(t, end.Next)
 	})
@@ -66,7 +66,7 @@ func TestRunTellsItsWaitAndItsFailure(t *testing.T) {
 		flash := maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
 			args, err := json.Marshal(task.Action.Metadata)
 			do := func(ctx context.Context) error {
-				lifecycle.Notify(ctx, "the firmware", "40% are written")
+				lifecycle.NotifyWaiting(ctx, "the firmware", "40% are written")
 				time.Sleep(5 * time.Minute)
 				return lifecycle.Internal.Errorf("bad checksum")
 			}
@@ -76,8 +76,8 @@ func TestRunTellsItsWaitAndItsFailure(t *testing.T) {
 		e.serveJobs(t)
 		id, err := e.Jobs.Submit(t.Context(), maintenance.Session{
 			Hosts: []string{"ncn-w001", "ncn-w002"}, State: maintenance.StateWaiting, Workflow: "default",
-			At:      maintenance.Time{Time: time.Now()},
-			Actions: []maintenance.Action{{Plugin: "flash", Type: maintenance.Host, Metadata: map[string]any{"a": "canary"}}},
+			StartAt: maintenance.Time{Time: time.Now()},
+			Actions: []maintenance.Action{{Plugin: "flash", Type: maintenance.ActionHost, Metadata: map[string]any{"a": "canary"}}},
 		})
 		require.NoError(t, err)
 		time.Sleep(4 * time.Minute)
@@ -108,13 +108,13 @@ func TestJobsOfAllKindsAreListed(t *testing.T) {
 		require.NoError(t, e.Jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpBackup, Hosts: []string{"ncn-w001"}}))
 		time.Sleep(time.Second)
 		_, err := e.Jobs.Submit(t.Context(), maintenance.Session{
-			Hosts: []string{}, State: maintenance.StateWaiting, Workflow: "default", At: maintenance.Time{Time: time.Now()},
+			Hosts: []string{}, State: maintenance.StateWaiting, Workflow: "default", StartAt: maintenance.Time{Time: time.Now()},
 		})
 		require.NoError(t, err)
 		all := getJSON[api.JobSummaries](t, e, "/jobs").Jobs
 		require.Len(t, all, 2)
 		assert.Equal(t, []string{"maintenance", "backup"}, []string{all[0].Operation, all[1].Operation})
-		assert.Equal(t, map[job.HostState]int{job.Waiting: 3}, all[0].Counts)
+		assert.Equal(t, map[job.HostState]int{job.HostWaiting: 3}, all[0].Counts)
 		for _, query := range []string{"open=true", "limit=1"} {
 			assert.Equal(t, all[:1], getJSON[api.JobSummaries](t, e, "/jobs?"+query).Jobs, query)
 		}
@@ -139,7 +139,7 @@ func TestToleranceFallsWhileANodeIsDown(t *testing.T) {
 			id, err := e.Jobs.Submit(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: []string{host}})
 			require.NoError(t, err)
 			var seen []string
-			for ; getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.State == lifecycle.Open; time.Sleep(30 * time.Second) {
+			for ; getJSON[api.JobProgress](t, e, "/jobs/"+id).Job.State == lifecycle.StateOpen; time.Sleep(30 * time.Second) {
 				seen = append(seen, ask())
 			}
 			assert.Contains(t, seen, want)

@@ -48,11 +48,11 @@ func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
 		"ncn-m001": "/etc/sysconfig/network/ifcfg-lan0", "ncn-m002": "/root/.config/sat/sat.toml", "ncn-s001": "/etc/ceph/ceph.conf",
 	} {
 		if m := l.Cluster().Machine(node); m != nil {
-			require.NoError(t, m.Put(path, fakes.File{Mode: 0o600, Data: []byte("content\n")}))
+			require.NoError(t, m.PutFile(path, fakes.File{Mode: 0o600, Data: []byte("content\n")}))
 		}
 	}
 	if m := l.Cluster().Machine("ncn-s001"); m != nil {
-		require.NoError(t, m.Put("/var/lib/ceph/fsid", fakes.File{Mode: 0o600, Data: []byte("content\n")}))
+		require.NoError(t, m.PutFile("/var/lib/ceph/fsid", fakes.File{Mode: 0o600, Data: []byte("content\n")}))
 	}
 	return l
 }

@@ -54,7 +54,7 @@ func (s *Server) getRun(c *Call, _ None) (RunProgress, error) {
 		case i == current && step.Begun:
 			p.Current, p.Started, p.WaitsFor = true, starts[step.ID], s.waits.findReason(id, step.ID)
 		case i == current:
-			p.Current, p.Started, p.WaitsFor = true, run.Last, s.waits.findReason(id, step.ID)
+			p.Current, p.Started, p.WaitsFor = true, run.Updated, s.waits.findReason(id, step.ID)
 		case step.Outcome != "":
 			p.Outcome, p.Started, p.Ended, p.Output = step.Outcome, starts[step.ID], step.Time, step.Message
 		}
@@ -92,7 +92,7 @@ func findCurrentStep(run lifecycle.Status, records []lifecycle.Record) int {
 		}
 	}
 	i := slices.IndexFunc(run.Steps[first:], func(s lifecycle.StepStatus) bool { return s.Outcome == "" })
-	if i < 0 || run.State != lifecycle.Open {
+	if i < 0 || run.State != lifecycle.StateOpen {
 		return -1
 	}
 	return first + i

@@ -25,12 +25,12 @@ const dryRunState lifecycle.State = "dry run"
 // enums are the values of string types.
 var enums = map[reflect.Type][]any{
 	reflect.TypeFor[lifecycle.State](): {
-		lifecycle.Open, lifecycle.Done, lifecycle.Refused, lifecycle.Failed, lifecycle.CanceledBy,
-		lifecycle.Undecided, lifecycle.NeedsHuman, dryRunState,
+		lifecycle.StateOpen, lifecycle.StateDone, lifecycle.StateRefused, lifecycle.StateFailed, lifecycle.StateCanceled,
+		lifecycle.StateUnknown, lifecycle.StateNeedsHuman, dryRunState,
 	},
 	reflect.TypeFor[lifecycle.Outcome](): { // the steps of a dry run have verdicts
 		lifecycle.OutcomeDone, lifecycle.OutcomeFound, lifecycle.OutcomeSkipped, lifecycle.OutcomeFailed,
-		lifecycle.WouldDo, lifecycle.InPlace, lifecycle.AtItsTurn, lifecycle.WouldFail,
+		lifecycle.VerdictWouldRun, lifecycle.VerdictAlreadyDone, lifecycle.VerdictDeferred, lifecycle.VerdictRefused,
 	},
 	reflect.TypeFor[lifecycle.Effect](): {lifecycle.Read, lifecycle.Idempotent, lifecycle.OneShot},
 	reflect.TypeFor[lifecycle.Kind](): {
@@ -39,8 +39,8 @@ var enums = map[reflect.Type][]any{
 		lifecycle.Internal,
 	},
 	reflect.TypeFor[job.HostState](): {
-		job.Waiting, job.Held, job.Running, job.Skipped, job.Done, job.Refused, job.Failed, job.Canceled,
-		job.Unknown, job.NeedsHuman,
+		job.HostWaiting, job.HostHeld, job.HostRunning, job.HostSkipped, job.HostDone, job.HostRefused, job.HostFailed, job.HostCanceled,
+		job.HostUnknown, job.HostNeedsHuman,
 	},
 	reflect.TypeFor[crus.Order](): {crus.InSteps, crus.AsFree},
 }
@@ -56,7 +56,7 @@ var fieldEnums = map[string][]any{
 	"CrusStatus.workload_manager_type":  {"slurm"},
 	"CrusStatus.state":                  {crus.Created, crus.Updating, crus.Deleting, crus.Ready},
 	"MaintenanceSession.state":          {maintenance.StateWaiting},
-	"MaintenanceAction.type":            {maintenance.Pre, maintenance.Host, maintenance.Post},
+	"MaintenanceAction.type":            {maintenance.ActionPre, maintenance.ActionHost, maintenance.ActionPost},
 	"SessionState.state":                sessionStates,
 	"SessionDetail.state":               sessionStates,
 }
@@ -100,7 +100,7 @@ func (s schemaRegistry) schemaForType(t reflect.Type) object {
 		return object{"type": "integer", "format": "int64", "description": "Nanoseconds."}
 	case reflect.TypeFor[maintenance.Time]():
 		return object{"type": "string", "description": "2018-02-28 06:06:03, which is UTC, or RFC 3339."}
-	case reflect.TypeFor[rollout.Amount]():
+	case reflect.TypeFor[rollout.IntOrPercent]():
 		return object{"type": "string", "description": "A number of hosts, a percentage, or both: 3,25%."}
 	case reflect.TypeFor[json.RawMessage]():
 		return object{"type": "object", "additionalProperties": true}

@@ -53,9 +53,9 @@ func (r *serverFixture) readWireEvents() []lab.Event {
 }
 
 // requireRequest fails unless a request whose path contains part was answered with 200.
-func requireRequest(t require.TestingT, events []lab.Event, face lab.Face, method, part string) {
+func requireRequest(t require.TestingT, events []lab.Event, face lab.Source, method, part string) {
 	require.True(t, slices.ContainsFunc(events, func(e lab.Event) bool {
-		return e.Face == face && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) && e.HTTP.Status == 200
+		return e.Source == face && e.HTTP.Method == method && strings.Contains(e.HTTP.Path, part) && e.HTTP.Status == 200
 	}), "%s has not answered %s …%s…", face, method, part)
 }
 

@@ -39,7 +39,7 @@ func (s *Server) fetchTolerance(ctx context.Context) (t ClusterTolerance, expire
 	if s.Site.Etcd != nil {
 		asking.Go(func() {
 			members, err := s.Site.Etcd.Members(ctx)
-			t.Etcd = newTolerance(etcd.Tolerance(members), err)
+			t.Etcd = newTolerance(etcd.FaultTolerance(members), err)
 		})
 	}
 	if nodes, err := ncn.CephTolerance(ctx, s.Site); !errors.Is(err, lifecycle.NotFound) {

@@ -144,7 +144,7 @@ func (c *Collector) countJobs(ctx context.Context) (gauges []prometheus.Metric, 
 	for _, h := range heads {
 		kind := strings.TrimPrefix(h.Kind, lifecycle.JobKindPrefix)
 		if counts[kind] == nil { // a series that appears only with its first failure defeats increase()
-			counts[kind] = map[lifecycle.State]int{lifecycle.Open: 0, lifecycle.Done: 0, lifecycle.Failed: 0}
+			counts[kind] = map[lifecycle.State]int{lifecycle.StateOpen: 0, lifecycle.StateDone: 0, lifecycle.StateFailed: 0}
 		}
 		counts[kind][h.State]++
 	}
@@ -193,7 +193,7 @@ func (c *Collector) countRunsNeedingPerson(ctx context.Context) ([]prometheus.Me
 }
 
 func needsPerson(s lifecycle.State) bool {
-	return s == lifecycle.NeedsHuman || s == lifecycle.Undecided
+	return s == lifecycle.StateNeedsHuman || s == lifecycle.StateUnknown
 }
 
 // findHosts returns the management nodes, and those other hosts, such as compute nodes, that need a
@@ -209,7 +209,7 @@ func (c *Collector) findHosts(ctx context.Context) (map[string]bool, error) {
 	}
 	heads, err := c.site.Journal.Find(ctx, lifecycle.Query{Kind: lifecycle.JobKindPrefix})
 	for _, head := range heads {
-		if head.State == lifecycle.Done {
+		if head.State == lifecycle.StateDone {
 			continue
 		}
 		j, err := c.jobs.Get(ctx, head.Run)
@@ -226,17 +226,17 @@ func (c *Collector) findHosts(ctx context.Context) (map[string]bool, error) {
 }
 
 // findLastRun passes over runs that have changed nothing, because these repair nothing either.
-func (c *Collector) findLastRun(ctx context.Context, host string) (lifecycle.Head, error) {
+func (c *Collector) findLastRun(ctx context.Context, host string) (lifecycle.RunSummary, error) {
 	for q := (lifecycle.Query{Target: host, Limit: 4}); ; {
 		heads, err := c.site.Journal.Find(ctx, q)
 		for _, h := range heads {
-			if !h.ReadOnly && h.State != lifecycle.Refused {
+			if !h.ReadOnly && h.State != lifecycle.StateRefused {
 				return h, h.Err
 			}
 			q.After = h.Run
 		}
 		if len(heads) < q.Limit {
-			return lifecycle.Head{}, err
+			return lifecycle.RunSummary{}, err
 		}
 	}
 }

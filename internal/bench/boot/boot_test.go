@@ -102,7 +102,7 @@ func serveOurs() error {
 		}
 		defer file.Close()
 		lines := bufio.NewWriter(file)
-		cfg.Audit = func(f bootsrv.Fetch) {
+		cfg.Audit = func(f bootsrv.FetchRecord) {
 			fmt.Fprintln(lines, f.At.UnixNano(), f.Took, f.Endpoint, f.Name, f.Client, f.Node, f.Status, f.ETag, f.Bytes, f.Note)
 		}
 	}

@@ -9,9 +9,9 @@ import (
 )
 
 // Summarize returns the summary of a run, without its Owner. recs must not be empty.
-func Summarize(recs []lifecycle.Record) lifecycle.Head {
+func Summarize(recs []lifecycle.Record) lifecycle.RunSummary {
 	first, last := &recs[0], &recs[len(recs)-1]
-	h := lifecycle.Head{Run: first.Run, State: lifecycle.Open, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time}
+	h := lifecycle.RunSummary{Run: first.Run, State: lifecycle.StateOpen, Epoch: first.Epoch, Rev: last.Rev, Began: first.Time}
 	if p := first.Plan; p != nil {
 		h.Target, h.Kind, h.ReadOnly = p.Target, p.Kind, p.ReadOnly
 	}
@@ -22,13 +22,13 @@ func Summarize(recs []lifecycle.Record) lifecycle.Head {
 }
 
 // compareNewestFirst is the order of Find.
-func compareNewestFirst(a, b lifecycle.Head) int {
+func compareNewestFirst(a, b lifecycle.RunSummary) int {
 	return cmp.Or(b.Began.Compare(a.Began), strings.Compare(b.Run, a.Run))
 }
 
 // SelectPage sorts the summaries that match q, and applies After and Limit. after is the summary of q.After, which may no longer match.
-func SelectPage(heads []lifecycle.Head, q lifecycle.Query, after lifecycle.Head) []lifecycle.Head {
-	isCursor := func(h lifecycle.Head) bool { return h.Run == q.After }
+func SelectPage(heads []lifecycle.RunSummary, q lifecycle.Query, after lifecycle.RunSummary) []lifecycle.RunSummary {
+	isCursor := func(h lifecycle.RunSummary) bool { return h.Run == q.After }
 	if q.After != "" && !slices.ContainsFunc(heads, isCursor) {
 		heads = append(heads, after)
 	}
@@ -45,9 +45,9 @@ func SelectPage(heads []lifecycle.Head, q lifecycle.Query, after lifecycle.Head)
 
 // sortByEpoch orders the runs that locked one target, whatever the clocks of their drivers said.
 // Runs that only read keep their positions, because their epochs are unrelated.
-func sortByEpoch(heads []lifecycle.Head) {
-	writers := slices.DeleteFunc(slices.Clone(heads), func(h lifecycle.Head) bool { return h.ReadOnly })
-	slices.SortStableFunc(writers, func(a, b lifecycle.Head) int { return cmp.Compare(b.Epoch, a.Epoch) })
+func sortByEpoch(heads []lifecycle.RunSummary) {
+	writers := slices.DeleteFunc(slices.Clone(heads), func(h lifecycle.RunSummary) bool { return h.ReadOnly })
+	slices.SortStableFunc(writers, func(a, b lifecycle.RunSummary) int { return cmp.Compare(b.Epoch, a.Epoch) })
 	for i := range heads {
 		if !heads[i].ReadOnly {
 			heads[i], writers = writers[0], writers[1:]
@@ -56,11 +56,11 @@ func sortByEpoch(heads []lifecycle.Head) {
 }
 
 // CheckRemovable refuses to remove a run that has changed since h was read, or is open.
-func CheckRemovable(h, now lifecycle.Head) error {
+func CheckRemovable(h, now lifecycle.RunSummary) error {
 	if now.Rev != h.Rev || now.Epoch != h.Epoch || !now.Began.Equal(h.Began) {
 		return lifecycle.Errorf(lifecycle.Conflict, "", "", "run %s has changed, and was kept: read it again", h.Run)
 	}
-	if now.State == lifecycle.Open {
+	if now.State == lifecycle.StateOpen {
 		return lifecycle.Errorf(lifecycle.Precondition, "", "", "run %s is open: resume or cancel it first", h.Run)
 	}
 	return nil
@@ -72,5 +72,5 @@ func IsFinished(recs []lifecycle.Record) bool {
 		return true // acquired, but never begun
 	}
 	last := recs[len(recs)-1]
-	return last.Type == lifecycle.RecordEnd && last.State != lifecycle.Open
+	return last.Type == lifecycle.RecordEnd && last.State != lifecycle.StateOpen
 }

@@ -31,15 +31,15 @@ func (b BMC) Address() power.BMC {
 
 // powerOptions returns options that report the progress of a power operation to the run's observers.
 func (b BMC) powerOptions(ctx context.Context) []power.Option {
-	opts := []power.Option{power.WithProgress(func(what, why string) { lifecycle.Notify(ctx, what, why) })}
+	opts := []power.Option{power.WithProgress(func(what, why string) { lifecycle.NotifyWaiting(ctx, what, why) })}
 	if poll := b.Machine.Poll; poll > 0 {
-		opts = append(opts, power.WithPoll(poll, poll))
+		opts = append(opts, power.WithPollInterval(poll, poll))
 	}
 	return opts
 }
 
 // HasPowerState reports whether the BMC reports the given power state.
-func (b BMC) Reports(ctx context.Context, want power.State) (bool, error) {
+func (b BMC) HasPowerState(ctx context.Context, want power.State) (bool, error) {
 	got, err := b.Power.State(ctx, b.Address())
 	return err == nil && got == want, err
 }
@@ -47,13 +47,13 @@ func (b BMC) Reports(ctx context.Context, want power.State) (bool, error) {
 // IsOff proves that the node is off, so that none of its pods can be running, whatever Kubernetes
 // reports. The BMC must report the node off before and after the node did not answer.
 func (b BMC) IsOff(ctx context.Context) (bool, error) {
-	if off, err := b.Reports(ctx, power.Off); !off || b.Machine.Exec == nil {
+	if off, err := b.HasPowerState(ctx, power.Off); !off || b.Machine.Exec == nil {
 		return false, err
 	}
 	if _, err := b.Machine.Inspect(ctx); !errors.Is(err, lifecycle.Unavailable) {
 		return false, nil // some machine has answered
 	}
-	return b.Reports(ctx, power.Off)
+	return b.HasPowerState(ctx, power.Off)
 }
 
 // CheckPermitted refuses a BMC that is locked.
@@ -73,28 +73,28 @@ func (b BMC) bootOnceFrom(ctx context.Context, device power.Device) error {
 func (b BMC) CheckStep(id string, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
-		Summary: "check that the BMC of " + b.Machine.Node.Name + " accepts a network boot, and undo that",
-		Help:    "If the reason names the BMC, check that its account may control the machine.",
-		Before:  before,
+		Summary:      "check that the BMC of " + b.Machine.Node.Name + " accepts a network boot, and undo that",
+		Help:         "If the reason names the BMC, check that its account may control the machine.",
+		Precondition: before,
 		Do: func(ctx context.Context) error {
 			return gate.TryBootOverride(ctx, b.Power, b.Address(), b.powerOptions(ctx)...)
 		},
 	}
 }
 
-// AtEndStep clears the boot override of an interrupted CheckStep.
-func (b BMC) AtEndStep() lifecycle.Step {
+// CleanupStep clears the boot override of an interrupted CheckStep.
+func (b BMC) CleanupStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "bmc-cleanup", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "if the check of the BMC was interrupted, clear its boot override",
 		Help:    "Clear the boot override of the node's BMC.",
 		Done: func(ctx context.Context) (bool, error) {
-			undone := func(id string) bool { return !step.Tried(ctx, id) || step.Succeeded(ctx, id) }
+			undone := func(id string) bool { return !step.WasAttempted(ctx, id) || step.Succeeded(ctx, id) }
 			return undone("bmc-check") && undone("bmc-recheck"), nil
 		},
 		Do: func(ctx context.Context) error {
 			if err := gate.ClearBootOverride(ctx, b.Power, b.Address()); err != nil {
-				lifecycle.Remark(ctx, "the node may boot from the network once: "+err.Error())
+				lifecycle.SetStepMessage(ctx, "the node may boot from the network once: "+err.Error())
 			}
 			return nil
 		},
@@ -111,8 +111,8 @@ func (b BMC) NetworkBootStep(before step.Check) lifecycle.Step {
 			got, err := b.Power.Boot(ctx, b.Address())
 			return err == nil && got.Matches(power.Boot{Device: power.PXE, EFI: true}), err
 		},
-		Before: before,
-		Do:     func(ctx context.Context) error { return b.bootOnceFrom(ctx, power.PXE) },
+		Precondition: before,
+		Do:           func(ctx context.Context) error { return b.bootOnceFrom(ctx, power.PXE) },
 	}
 }
 
@@ -140,7 +140,7 @@ func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known 
 	if err != nil || uuid != "" && power.SameUUID(uuid, known) {
 		return err == nil, err
 	}
-	if off, err := b.Reports(ctx, power.Off); off || err != nil { // a machine that is off cannot be another node in service
+	if off, err := b.HasPowerState(ctx, power.Off); off || err != nil { // a machine that is off cannot be another node in service
 		return false, err
 	}
 	unproven := func(why string) error {
@@ -167,7 +167,7 @@ func (b BMC) IdentifyStep(inventory lifecycle.Inventory, known string) lifecycle
 		ID: "identify", Effect: lifecycle.Read,
 		Summary: "check that " + b.Machine.Node.Name + " does not answer, and that its BMC belongs to no other node",
 		Help:    "Check the BMC's address in the inventory.",
-		Do: step.All(b.Machine.CheckSilent, func(ctx context.Context) error {
+		Do: step.All(b.Machine.CheckUnreachable, func(ctx context.Context) error {
 			_, err := b.Identify(ctx, inventory, known)
 			return err
 		}),

@@ -14,7 +14,7 @@ import (
 )
 
 // ReturnGate checks that a node can boot again (I16). Once the run has wiped the node, a boot is the only way to recover it, so all checks pass.
-type Return struct {
+type ReturnGate struct {
 	Params    Params
 	BMC       BMC
 	Inventory lifecycle.Inventory
@@ -31,7 +31,7 @@ type Return struct {
 }
 
 // CanReinstall refuses to erase a node that could not boot the new system.
-func (r Return) CanReinstall(ctx context.Context) error {
+func (r ReturnGate) CanReinstall(ctx context.Context) error {
 	if step.Succeeded(ctx, "wipe") {
 		return nil
 	}
@@ -48,8 +48,8 @@ func (r Return) CanReinstall(ctx context.Context) error {
 	return r.canInstall(ctx, next)
 }
 
-func (r Return) canInstall(ctx context.Context, next gate.NetworkBoot) error {
-	isRunning := r.Params.Machine.BootID != "" && !step.Tried(ctx, "power-off")
+func (r ReturnGate) canInstall(ctx context.Context, next gate.NetworkBoot) error {
+	isRunning := r.Params.Machine.BootID != "" && !step.WasAttempted(ctx, "power-off")
 	if err := gate.CheckBMC(ctx, r.BMC.Power, r.BMC.Address(), isRunning); err != nil {
 		return err
 	}
@@ -59,7 +59,7 @@ func (r Return) canInstall(ctx context.Context, next gate.NetworkBoot) error {
 // CanBoot refuses to restart a node that could not boot: at a site with BSS, a node tries the network
 // first, however it is restarted. A node that is erased or off is refused only for a wrong image,
 // unless the caller asks to erase it.
-func (r Return) CanBoot(ctx context.Context) error {
+func (r ReturnGate) CanBoot(ctx context.Context) error {
 	if r.Params.BSS == nil || step.Succeeded(ctx, "wipe") {
 		return nil
 	}
@@ -81,16 +81,16 @@ func (r Return) CanBoot(ctx context.Context) error {
 	return nil
 }
 
-func (r Return) readNextBoot(ctx context.Context) (b gate.NetworkBoot, err error) {
+func (r ReturnGate) readNextBoot(ctx context.Context) (b gate.NetworkBoot, err error) {
 	m := r.Params.Machine
 	b = gate.NetworkBoot{
 		Node: m.Node, BSS: r.Params.BSS, Installs: r.Installs, Down: r.Unreachable, ImageName: r.imageName,
 		Head: func(ctx context.Context, from lifecycle.Node, urls []string) ([]string, error) {
-			out, err := m.Exec.Run(ctx, from, machine.Command("ncn.http-status", machine.Counted(urls)...))
+			out, err := m.Exec.Run(ctx, from, machine.Command("ncn.http-status", machine.PrefixWithCount(urls)...))
 			return strings.Fields(string(out.Stdout)), err
 		},
 		Offers: func(ctx context.Context, node lifecycle.Node, what string) (bool, error) {
-			return m.Peer(node).Offers(ctx, what)
+			return m.Peer(node).HasResource(ctx, what)
 		},
 		RunningImage: func(ctx context.Context, node lifecycle.Node) (string, error) {
 			return RunningImage(ctx, m.Peer(node))
@@ -106,7 +106,7 @@ func (r Return) readNextBoot(ctx context.Context) (b gate.NetworkBoot, err error
 	return b, err
 }
 
-func (r Return) imageName(ctx context.Context, id string) (string, error) {
+func (r ReturnGate) imageName(ctx context.Context, id string) (string, error) {
 	switch {
 	case r.ImageName != nil:
 		return r.ImageName(ctx, id)

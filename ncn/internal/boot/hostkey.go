@@ -92,7 +92,7 @@ func (r *Restart) commandForNewKey(ctx context.Context) (cmd lifecycle.Command, 
 
 // checkMachine refuses a machine other than the planned one.
 func (r *Restart) checkMachine(id machine.Identity) error {
-	if err := r.Machine.Match(id); err != nil || !id.NewKey {
+	if err := r.Machine.CheckMatches(id); err != nil || !id.NewKey {
 		return err
 	}
 	if want := r.expectedUUID(); want != "" && id.UUID != want {
@@ -124,7 +124,7 @@ func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 			return err
 		}
 	}
-	lifecycle.Remark(ctx, remark)
+	lifecycle.SetStepMessage(ctx, remark)
 	return nil
 }
 

@@ -45,7 +45,7 @@ func (p Params) SetStep() lifecycle.Step {
 		Done: func(ctx context.Context) (bool, error) {
 			return p.Image == nil && len(p.GlobalData) == 0, nil
 		},
-		Before: func(ctx context.Context) error {
+		Precondition: func(ctx context.Context) error {
 			e, err := p.BSS.Get(ctx, node.XName)
 			if err != nil {
 				return err
@@ -136,7 +136,7 @@ func (p Params) CheckArmed(ctx context.Context) error {
 			return lifecycle.Precondition.Errorf(
 				"the node was erased and disarmed (metal.no-wipe=1) before its boot: rebuild it again, with a new plan")
 		}
-		if err := step.Sleep(ctx, p.Machine.Interval()); err != nil {
+		if err := step.Sleep(ctx, p.Machine.PollInterval()); err != nil {
 			return err
 		}
 	}
@@ -184,7 +184,7 @@ func (p Params) ResetOverlayStep(dir string, before ...step.Check) lifecycle.Ste
 		Done: func(ctx context.Context) (bool, error) {
 			return step.Succeeded(ctx, "power-on"), nil // a retry does not boot again
 		},
-		Before: step.All(before...),
+		Precondition: step.All(before...),
 		Do: func(ctx context.Context) error {
 			return bss.Update(ctx, p.BSS, p.Machine.Node.XName, func(e *bss.Entry) error {
 				params := bss.ParseParams(e.Params)

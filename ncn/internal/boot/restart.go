@@ -73,11 +73,11 @@ func (r *Restart) checkMayCutPower(ctx context.Context) error {
 func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "power-off", Effect: lifecycle.Idempotent, Timeout: shutdownTimeout + step.PowerTimeout,
-		Summary: "turn " + r.Machine.Node.Name + " off, and check that it is off",
-		Help:    "Check the node's power state and console, and the address of its BMC.",
-		Done:    r.BMC.IsOff,
-		Before:  step.All(before...),
-		Do:      func(ctx context.Context) error { return r.turnOff(ctx) },
+		Summary:      "turn " + r.Machine.Node.Name + " off, and check that it is off",
+		Help:         "Check the node's power state and console, and the address of its BMC.",
+		Done:         r.BMC.IsOff,
+		Precondition: step.All(before...),
+		Do:           func(ctx context.Context) error { return r.turnOff(ctx) },
 	}
 }
 
@@ -88,7 +88,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
 		r.seen.uuid, r.seen.boot = id.UUID, id.Boot
 	}
-	opts = append(append(r.BMC.powerOptions(ctx), power.WithSettle(r.Settle)), opts...)
+	opts = append(append(r.BMC.powerOptions(ctx), power.WithSettleTime(r.Settle)), opts...)
 	for range 3 { // a BMC may report off too early
 		if err := power.TurnOff(ctx, r.BMC.Power, bmc, opts...); err != nil {
 			return err
@@ -126,11 +126,11 @@ func (r *Restart) CheckImageGeneration(context.Context) error {
 func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
-		Summary: "turn " + r.Machine.Node.Name + " on, and check that it is on",
-		Help:    "The node may be off. Check its BMC.",
-		Done:    func(ctx context.Context) (bool, error) { return r.BMC.Reports(ctx, power.On) },
-		Before:  before,
-		Do:      r.BMC.turnOn,
+		Summary:      "turn " + r.Machine.Node.Name + " on, and check that it is on",
+		Help:         "The node may be off. Check its BMC.",
+		Done:         func(ctx context.Context) (bool, error) { return r.BMC.HasPowerState(ctx, power.On) },
+		Precondition: before,
+		Do:           r.BMC.turnOn,
 	}
 }
 
@@ -169,7 +169,7 @@ func (r *Restart) DiskPowerOnStep(before step.Check) lifecycle.Step {
 
 func (r *Restart) turnOnFromNetwork(ctx context.Context) error {
 	var last int64
-	err := lifecycle.Wait(ctx, "BSS", r.Machine.Interval(), shutdownTimeout, func(ctx context.Context) (_ bool, _ string, err error) {
+	err := lifecycle.Wait(ctx, "BSS", r.Machine.PollInterval(), shutdownTimeout, func(ctx context.Context) (_ bool, _ string, err error) {
 		last, err = r.BSS.LastFetch(ctx, r.Machine.Node.XName, bss.BootScript)
 		return err == nil, "", err
 	})
@@ -181,16 +181,16 @@ func (r *Restart) turnOnFromNetwork(ctx context.Context) error {
 }
 
 // RebootCommandSteps restart a node without a BMC. The command carries the ID of the boot to end, so a repeated command does nothing. That boot may be later than the boot at planning.
-func (r *Restart) CommandSteps(before step.Check) []lifecycle.Step {
+func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 	node := r.Machine.Node
 	return []lifecycle.Step{
 		{
 			ID: "boot-id", Effect: lifecycle.Read, Summary: "record the boot ID of " + node.Name,
-			Help:   "Check that the node answers over SSH.",
-			Before: r.Machine.CheckIdentity,
+			Help:         "Check that the node answers over SSH.",
+			Precondition: r.Machine.CheckIdentity,
 			Do: func(ctx context.Context) error {
 				id, err := r.Machine.Inspect(ctx)
-				lifecycle.Remark(ctx, id.Boot) // exactly as recordedBoot reads it
+				lifecycle.SetStepMessage(ctx, id.Boot) // exactly as recordedBoot reads it
 				return err
 			},
 		},
@@ -208,9 +208,9 @@ func (r *Restart) CommandSteps(before step.Check) []lifecycle.Step {
 				}
 				return id.Boot != recordedBoot(ctx), nil
 			},
-			Before: before,
+			Precondition: before,
 			Do: func(ctx context.Context) error {
-				err := r.Machine.Change(ctx, "ncn.reboot", recordedBoot(ctx))
+				err := r.Machine.RunScript(ctx, "ncn.reboot", recordedBoot(ctx))
 				var exit *lifecycle.ExitError
 				if errors.Is(err, lifecycle.Unknown) || errors.As(err, &exit) && exit.Status > 128 {
 					return ctx.Err() // the shutdown ends the session; the step "boot" verifies the effect
@@ -225,13 +225,13 @@ func (r *Restart) CommandSteps(before step.Check) []lifecycle.Step {
 func recordedBoot(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
 
 // FinalPowerOnStep turns on a node that a canceled or failed reboot would leave off. BSS may depend on the node itself: if keepsSystem gets no answer, the node boots from its disks.
-func (r *Restart) PowerOnAtEndStep(keepsSystem step.Check) lifecycle.Step {
+func (r *Restart) FinalPowerOnStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "final-power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "turn " + r.Machine.Node.Name + " on, if this run has left it off",
 		Help:    "The node may be off. Correct what the reason names, then run the operation power-on.",
 		Done: func(ctx context.Context) (bool, error) {
-			if !step.Tried(ctx, "power-off") || step.Succeeded(ctx, "power-on") {
+			if !step.WasAttempted(ctx, "power-off") || step.Succeeded(ctx, "power-on") {
 				return true, nil
 			}
 			return r.staysOn(ctx)
@@ -255,8 +255,8 @@ func (r *Restart) staysOn(ctx context.Context) (on bool, err error) {
 	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied
 	began := time.Now()
 	what := r.Machine.Node.Name + " to finish its shutdown"
-	err = lifecycle.Wait(ctx, what, r.Machine.Interval(), step.PowerTimeout, func(ctx context.Context) (bool, string, error) {
-		if on, err = r.BMC.Reports(ctx, power.On); err != nil || !on || step.Succeeded(ctx, "power-off") {
+	err = lifecycle.Wait(ctx, what, r.Machine.PollInterval(), step.PowerTimeout, func(ctx context.Context) (bool, string, error) {
+		if on, err = r.BMC.HasPowerState(ctx, power.On); err != nil || !on || step.Succeeded(ctx, "power-off") {
 			return true, "", err
 		}
 		id, silent := r.Machine.Inspect(ctx)

@@ -36,7 +36,7 @@ func (r *Restart) hasFetchedBootScript(ctx context.Context) (bool, error) {
 // the on command.
 func (r *Restart) waitBootScript(ctx context.Context) error {
 	again, began := 0, time.Now()
-	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.Interval(), r.Timeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.PollInterval(), r.Timeout, func(ctx context.Context) (bool, string, error) {
 		if fetched, err := r.hasFetchedBootScript(ctx); fetched || err != nil {
 			return fetched, "", err
 		}
@@ -77,9 +77,9 @@ func (r *Restart) WaitSteps() []lifecycle.Step {
 	}}
 }
 
-// HostKeyAtEndSteps returns the step that stores the new host key if the run ends while the node boots.
+// FinalHostKeySteps returns the step that stores the new host key if the run ends while the node boots.
 // Only this run can accept that key.
-func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
+func (r *Restart) FinalHostKeySteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (r *Restart) HostKeyAtEndSteps() []lifecycle.Step {
 // waitForNewBoot waits until the planned machine has finished a new boot, and calls use with its identity.
 func (r *Restart) waitForNewBoot(ctx context.Context, timeout time.Duration, use func(context.Context, machine.Identity) error) error {
 	what := r.Machine.Node.Name + " to be up on a new boot"
-	return lifecycle.Wait(ctx, what, r.Machine.Interval(), timeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, what, r.Machine.PollInterval(), timeout, func(ctx context.Context) (bool, string, error) {
 		id, why, err := r.inspectNewBoot(ctx)
 		if err == nil && why == "" && r.HostKey != nil && id.CloudInit != "finished" {
 			why = "cloud-init is running" // it writes the xname, and may replace the host key

@@ -29,7 +29,7 @@ func TestBootWaitNeedsOnlyARunner(t *testing.T) {
 		runner := &cannedRunner{[]string{"boot old\ncloud-init finished", "", "boot new\ncloud-init running"}}
 		b := &Restart{Machine: machine.Machine{Exec: runner, BootID: "old"}, Timeout: time.Hour}
 		require.Len(t, b.WaitSteps(), 1)
-		require.Empty(t, b.HostKeyAtEndSteps())
+		require.Empty(t, b.FinalHostKeySteps())
 		require.NoError(t, b.WaitSteps()[0].Do(t.Context()))
 		require.Empty(t, runner.answers)
 	})

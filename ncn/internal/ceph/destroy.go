@@ -21,7 +21,7 @@ type Destroyer struct {
 // CheckUnchanged refuses if the disks have an OSD that the plan does not name.
 func (d Destroyer) CheckUnchanged(ctx context.Context) error {
 	if d.Host.Machine.BootID == "" {
-		return d.Host.Machine.CheckSilent(ctx)
+		return d.Host.Machine.CheckUnreachable(ctx)
 	}
 	if err := step.All(d.Host.Machine.CheckSameBoot, d.Wiper.CheckUnchanged)(ctx); err != nil {
 		return err
@@ -53,15 +53,15 @@ func (d Destroyer) CheckEmpty(ctx context.Context) error {
 func (d Destroyer) DrainStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-drain", Effect: lifecycle.Idempotent, Timeout: moveTimeout,
-		Summary: "move the data of " + d.Host.Destroyed.String() + " to other nodes",
-		Help:    "Run ceph status and ceph osd df. The OSDs return to service when the run ends.",
-		Before:  d.CheckUnchanged,
+		Summary:      "move the data of " + d.Host.Destroyed.String() + " to other nodes",
+		Help:         "Run ceph status and ceph osd df. The OSDs return to service when the run ends.",
+		Precondition: d.CheckUnchanged,
 		Do: func(ctx context.Context) error {
 			if err := d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "out", d.Host.Destroyed.All); err != nil {
 				return err
 			}
 			what := "Ceph to move the data of " + d.Host.Destroyed.String() + " to other nodes"
-			return lifecycle.Wait(ctx, what, 6*d.Host.Machine.Interval(), moveTimeout, func(ctx context.Context) (bool, string, error) {
+			return lifecycle.Wait(ctx, what, 6*d.Host.Machine.PollInterval(), moveTimeout, func(ctx context.Context) (bool, string, error) {
 				why, err := d.Host.Client.whyNotEmpty(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
 				if err == nil && why != "" {
 					err = lifecycle.SafePoint(ctx)
@@ -88,7 +88,7 @@ func (d Destroyer) PurgeStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-purge", Effect: lifecycle.Idempotent, Summary: "purge " + d.Host.Destroyed.String() + " from Ceph",
 		Help: "Check the node's console: its boot must have erased the OSDs.",
-		Before: func(ctx context.Context) error {
+		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) {
 				return lifecycle.NotYet
 			}
@@ -110,7 +110,7 @@ func (d Destroyer) PurgeStep() lifecycle.Step {
 }
 
 // RemoveOSDFilesStep removes the restored files of the destroyed OSDs. It is a separate step, because Ceph later creates new OSDs with the same IDs, whose files are in the same place.
-func (d Destroyer) ForgetStep() lifecycle.Step {
+func (d Destroyer) RemoveOSDFilesStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-forget", Effect: lifecycle.Idempotent, Summary: "remove the restored files of " + d.Host.Destroyed.String(),
 		Help: "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
@@ -118,20 +118,20 @@ func (d Destroyer) ForgetStep() lifecycle.Step {
 			status, err := d.Host.Client.HostStatus(ctx, d.Host.Machine.Node.Name)
 			return err == nil && status.OSDs > 0 && !lifecycle.InDryRun(ctx), err
 		},
-		Before: d.Host.Machine.CheckIdentity,
+		Precondition: d.Host.Machine.CheckIdentity,
 		Do: func(ctx context.Context) error {
-			return d.Host.Machine.Change(ctx, "ncn.osds-forget", append([]string{d.Host.Destroyed.FSID}, formatIDs(d.Host.Destroyed.All)...)...)
+			return d.Host.Machine.RunScript(ctx, "ncn.osds-forget", append([]string{d.Host.Destroyed.FSID}, formatIDs(d.Host.Destroyed.All)...)...)
 		},
 	}
 }
 
 // CleanupStep marks the OSDs in again that this run marked out and did not destroy.
-func (d Destroyer) AtEndStep() lifecycle.Step {
+func (d Destroyer) CleanupStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-cleanup", Effect: lifecycle.Idempotent, Summary: "mark " + d.Host.Destroyed.String() + " in again if they were not destroyed",
 		Help: "Run ceph osd in for the OSDs of the node.",
 		Do: func(ctx context.Context) error {
-			if !step.Tried(ctx, "osds-drain") || d.Host.systemMayBeGone(ctx) {
+			if !step.WasAttempted(ctx, "osds-drain") || d.Host.systemMayBeGone(ctx) {
 				return nil
 			}
 			return d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "in", d.Host.Destroyed.In)

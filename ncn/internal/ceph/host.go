@@ -39,9 +39,9 @@ func (h Host) StopSteps(mayGoDown step.Check) []lifecycle.Step {
 		h.NoOutStep(),
 		{
 			ID: "ceph-stop", Effect: lifecycle.Idempotent, Summary: "stop Ceph on " + node,
-			Help:   "If another storage node has failed, repair that one first.",
-			Before: step.All(h.Machine.CheckSameBoot, mayGoDown), // another node may have failed since the step ceph-ready
-			Do:     func(ctx context.Context) error { return h.Machine.Change(ctx, "ncn.ceph-service", "disable") },
+			Help:         "If another storage node has failed, repair that one first.",
+			Precondition: step.All(h.Machine.CheckSameBoot, mayGoDown), // another node may have failed since the step ceph-ready
+			Do:           func(ctx context.Context) error { return h.Machine.RunScript(ctx, "ncn.ceph-service", "disable") },
 		},
 	}
 }
@@ -60,7 +60,7 @@ func (h Host) CheckStopped(ctx context.Context) error {
 }
 
 func (h Host) waitFor(ctx context.Context, what string, ok func(status HostStatus) bool) error {
-	return lifecycle.Wait(ctx, what, 2*h.Machine.Interval(), h.Machine.Timeouts.ForServices(), func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, what, 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(), func(ctx context.Context) (bool, string, error) {
 		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
 		return err == nil && ok(status), status.Summary, err
 	})
@@ -93,7 +93,7 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 				}
 				return h.newStatusCheck(h.areDaemonsRunning)(ctx)
 			},
-			Before: h.Machine.CheckIdentity,
+			Precondition: h.Machine.CheckIdentity,
 			Do: func(ctx context.Context) error {
 				if err := h.pullImages(ctx); err != nil {
 					return err
@@ -102,7 +102,7 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 				if err != nil {
 					return err
 				}
-				if err := h.Machine.Change(ctx, "ncn.authorize", strings.TrimSpace(key)); err != nil {
+				if err := h.Machine.RunScript(ctx, "ncn.authorize", strings.TrimSpace(key)); err != nil {
 					return err
 				}
 				if _, err = h.Client.runOnPeer(ctx, node, "ncn.ceph-return", node); err != nil {
@@ -132,20 +132,20 @@ func (h Host) clearNoOutStep() lifecycle.Step {
 	}
 }
 
-// AtEndStep handles a node on which this run has stopped Ceph. If the node was not erased, Ceph is started again; otherwise the
+// CleanupStep handles a node on which this run has stopped Ceph. If the node was not erased, Ceph is started again; otherwise the
 // run ends NeedsHuman. In both cases the flag noout is removed.
-func (h Host) AtEndStep() lifecycle.Step {
+func (h Host) CleanupStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "ceph-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary: "start Ceph on " + node + " if it was not erased, and let Ceph replace missing OSDs",
 		Help:    "The node's OSDs are down. The reason says how to start them.",
 		Do: func(ctx context.Context) error {
-			if !step.Tried(ctx, "ceph-noout") || step.Succeeded(ctx, "ceph-noout-clear") {
+			if !step.WasAttempted(ctx, "ceph-noout") || step.Succeeded(ctx, "ceph-noout-clear") {
 				return nil
 			}
 			var err error
-			if step.Tried(ctx, "ceph-stop") && !step.Succeeded(ctx, "ceph-return") {
+			if step.WasAttempted(ctx, "ceph-stop") && !step.Succeeded(ctx, "ceph-return") {
 				err = h.startCeph(ctx)
 			}
 			return errors.Join(err, h.Client.changeNoOut(ctx, node, "unset"))
@@ -153,9 +153,9 @@ func (h Host) AtEndStep() lifecycle.Step {
 	}
 }
 
-// AfterWipeStep is AtEndStep for a plan that is meant to leave a wiped node out of Ceph.
-func (h Host) AfterWipeStep() lifecycle.Step {
-	s := h.AtEndStep()
+// WipeCleanupStep is CleanupStep for a plan that is meant to leave a wiped node out of Ceph.
+func (h Host) WipeCleanupStep() lifecycle.Step {
+	s := h.CleanupStep()
 	undo := s.Do
 	s.Do = func(ctx context.Context) error {
 		if step.Succeeded(ctx, "wipe") {
@@ -175,12 +175,12 @@ func (h Host) startCeph(ctx context.Context) error {
 		}
 		return lifecycle.Precondition.Errorf("its OSDs are down, and its installation may be gone; %s", advice)
 	}
-	return h.Machine.Change(ctx, "ncn.ceph-service", "enable")
+	return h.Machine.RunScript(ctx, "ncn.ceph-service", "enable")
 }
 
 // systemMayBeGone reports whether the node's installation may be gone.
 func (h Host) systemMayBeGone(ctx context.Context) bool {
-	return step.Succeeded(ctx, "wipe") || h.Destroyed != nil && step.Tried(ctx, "power-on")
+	return step.Succeeded(ctx, "wipe") || h.Destroyed != nil && step.WasAttempted(ctx, "power-on")
 }
 
 // CheckStillWiped refuses the overlay reset of a reboot if the node was brought back into service since its wipe.

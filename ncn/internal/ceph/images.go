@@ -9,8 +9,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// Images returns the container images of Ceph's daemons and of its monitoring.
-func (c Client) Images(ctx context.Context, host string) ([]string, error) {
+// ListImages returns the container images of Ceph's daemons and of its monitoring.
+func (c Client) ListImages(ctx context.Context, host string) ([]string, error) {
 	out, err := c.runOnPeer(ctx, host, "ncn.ceph-images")
 	return strings.Fields(out), err
 }
@@ -18,23 +18,23 @@ func (c Client) Images(ctx context.Context, host string) ([]string, error) {
 // pullImages pulls the images from Nexus before cephadm needs them (docs-csm,
 // storage.add-node-to-ceph.yaml).
 func (h Host) pullImages(ctx context.Context) error {
-	images, err := h.Client.Images(ctx, h.Machine.Node.Name)
+	images, err := h.Client.ListImages(ctx, h.Machine.Node.Name)
 	images = slices.DeleteFunc(images, func(image string) bool { return !strings.HasPrefix(image, "registry.local/") })
 	if err != nil || len(images) == 0 {
 		return err
 	}
-	return h.Machine.Change(ctx, "ncn.ceph-pull", machine.Counted(images)...)
+	return h.Machine.RunScript(ctx, "ncn.ceph-pull", machine.PrefixWithCount(images)...)
 }
 
 // awaitHealth waits for a healthy Ceph. Daemons may crash once while they are deployed, and Ceph warns
 // until their reports are archived (docs-csm, storage.ceph-health-check.yaml).
 func (h Host) awaitHealth(ctx context.Context) error {
 	node := h.Machine.Node.Name
-	return lifecycle.Wait(ctx, "Ceph to be healthy", 2*h.Machine.Interval(), h.Machine.Timeouts.ForServices(),
+	return lifecycle.Wait(ctx, "Ceph to be healthy", 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(),
 		func(ctx context.Context) (bool, string, error) {
 			status, err := h.Client.HostStatus(ctx, node)
 			if err == nil && status.Crashed && !status.Healthy {
-				lifecycle.Remark(ctx, "crash reports were archived; see ceph crash ls")
+				lifecycle.SetStepMessage(ctx, "crash reports were archived; see ceph crash ls")
 				_, err = h.Client.runOnPeer(ctx, node, "ncn.ceph-archive")
 			}
 			return err == nil && status.Healthy, status.Summary, err

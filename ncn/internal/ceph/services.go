@@ -20,10 +20,10 @@ func (h Host) ServiceSteps() []lifecycle.Step {
 	setUp := func(id, offer, summary, help string, do func(context.Context) error) lifecycle.Step {
 		return lifecycle.Step{
 			ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: summary,
-			Help:   help + ", then run the operation post-rebuild.",
-			Done:   func(ctx context.Context) (bool, error) { return h.Machine.Offers(ctx, offer) },
-			Before: h.Machine.CheckIdentity,
-			Do:     do,
+			Help:         help + ", then run the operation post-rebuild.",
+			Done:         func(ctx context.Context) (bool, error) { return h.Machine.HasResource(ctx, offer) },
+			Precondition: h.Machine.CheckIdentity,
+			Do:           do,
 		}
 	}
 	steps := []lifecycle.Step{setUp("s3-balancer", machine.S3Balancer,
@@ -40,7 +40,7 @@ func (h Host) startBalancer(ctx context.Context) error {
 	if _, err := h.Machine.RunFenced(ctx, machine.Command("ncn.s3-balancer")); err != nil {
 		return err
 	}
-	return h.Machine.WaitOffer(ctx, machine.S3Balancer, "see systemctl status haproxy keepalived, then run the operation post-rebuild")
+	return h.Machine.WaitForResource(ctx, machine.S3Balancer, "see systemctl status haproxy keepalived, then run the operation post-rebuild")
 }
 
 func (h Host) copyAdminConf(ctx context.Context) error {
@@ -50,7 +50,7 @@ func (h Host) copyAdminConf(ctx context.Context) error {
 		if _, err := h.Machine.RunFenced(ctx, install); err != nil {
 			return err
 		}
-		return h.Machine.WaitOffer(ctx, machine.AdminConf, "check /etc/kubernetes/admin.conf, then run the operation post-rebuild")
+		return h.Machine.WaitForResource(ctx, machine.AdminConf, "check /etc/kubernetes/admin.conf, then run the operation post-rebuild")
 	})
 }
 
@@ -60,8 +60,8 @@ func (h Host) joinSpire(ctx context.Context) error {
 		return err
 	}
 	keys := strings.FieldsFunc(string(out.Stdout), func(r rune) bool { return r == '\n' })
-	return h.runOnMaster(ctx, machine.Command("ncn.spire-join", append([]string{h.Machine.Node.Name}, machine.Counted(keys)...)...), func([]byte) error {
-		return h.Machine.WaitOffer(ctx, "spire-agent", "see systemctl status spire-agent, then run the operation post-rebuild")
+	return h.runOnMaster(ctx, machine.Command("ncn.spire-join", append([]string{h.Machine.Node.Name}, machine.PrefixWithCount(keys)...)...), func([]byte) error {
+		return h.Machine.WaitForResource(ctx, "spire-agent", "see systemctl status spire-agent, then run the operation post-rebuild")
 	})
 }
 
@@ -78,7 +78,7 @@ func (h Host) runOnMaster(ctx context.Context, cmd lifecycle.Command, then func(
 		}
 	}
 	if err == nil {
-		lifecycle.Remark(ctx, "skipped: the inventory has no master")
+		lifecycle.SetStepMessage(ctx, "skipped: the inventory has no master")
 	}
 	return err
 }

@@ -14,15 +14,15 @@ import (
 func APIServerStep(m machine.Machine) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "api-server", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
-		Summary: "restart the API server of " + m.Node.Name + " unless it can read secrets",
-		Help:    "Compare /" + files.EncryptionKeys + " with that of another master.",
-		Done:    func(ctx context.Context) (bool, error) { return m.Offers(ctx, "secrets") },
-		Before:  m.CheckIdentity,
+		Summary:      "restart the API server of " + m.Node.Name + " unless it can read secrets",
+		Help:         "Compare /" + files.EncryptionKeys + " with that of another master.",
+		Done:         func(ctx context.Context) (bool, error) { return m.HasResource(ctx, "secrets") },
+		Precondition: m.CheckIdentity,
 		Do: func(ctx context.Context) error {
-			if err := m.Change(ctx, "ncn.api-restart"); err != nil {
+			if err := m.RunScript(ctx, "ncn.api-restart"); err != nil {
 				return err
 			}
-			return m.WaitOffer(ctx, "secrets", "its API server cannot read secrets: restore /"+files.EncryptionKeys+
+			return m.WaitForResource(ctx, "secrets", "its API server cannot read secrets: restore /"+files.EncryptionKeys+
 				" (operation restore) or copy it from another master, then run the operation post-rebuild-kube")
 		},
 	}
@@ -32,10 +32,10 @@ func APIServerStep(m machine.Machine) lifecycle.Step {
 func LoadKeysStep(m machine.Machine) lifecycle.Step {
 	s := APIServerStep(m)
 	s.Done = func(ctx context.Context) (bool, error) {
-		if has, err := m.Offers(ctx, "encryption-keys"); !has {
+		if has, err := m.HasResource(ctx, "encryption-keys"); !has {
 			return err == nil, err
 		}
-		return m.Offers(ctx, "secrets")
+		return m.HasResource(ctx, "secrets")
 	}
 	return s
 }
@@ -45,9 +45,9 @@ func LoadKeysStep(m machine.Machine) lifecycle.Step {
 func AudiencesStep(m machine.Machine) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "api-audiences", Effect: lifecycle.Idempotent,
-		Summary: "let the API server of " + m.Node.Name + " accept Istio's tokens",
-		Help:    "Check the manifest of kube-apiserver on the node, then run the operation post-rebuild-kube.",
-		Before:  step.All(step.EndDryRun, m.CheckIdentity),
-		Do:      func(ctx context.Context) error { return m.Change(ctx, "ncn.api-audiences") },
+		Summary:      "let the API server of " + m.Node.Name + " accept Istio's tokens",
+		Help:         "Check the manifest of kube-apiserver on the node, then run the operation post-rebuild-kube.",
+		Precondition: step.All(step.EndDryRun, m.CheckIdentity),
+		Do:           func(ctx context.Context) error { return m.RunScript(ctx, "ncn.api-audiences") },
 	}
 }

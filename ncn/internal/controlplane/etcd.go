@@ -59,12 +59,12 @@ func (e Etcd) ReadMember(ctx context.Context) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	now, while := etcd.Forecast(members, own)
+	now, while := etcd.ForecastTolerance(members, own)
 	m := &Member{Peer: peers[name], Tolerance: now, Lowest: while[0]}
 	if own[0].Name != "" && own[0].ID != 0 {
 		m.ID = strconv.FormatUint(own[0].ID, 16)
 	}
-	return m, etcd.MayLeave(members, own[0])
+	return m, etcd.CheckCanLeave(members, own[0])
 }
 
 // Tolerance returns how many members may fail now, and the minimum while the masters are taken out one by one.
@@ -77,7 +77,7 @@ func (e Etcd) Tolerance(ctx context.Context, masters []string) (now, worst int, 
 	if err != nil {
 		return 0, 0, err
 	}
-	now, while := etcd.Forecast(members, out)
+	now, while := etcd.ForecastTolerance(members, out)
 	return now, slices.Min(while), nil
 }
 
@@ -87,7 +87,7 @@ func (e Etcd) findMembers(ctx context.Context, peers map[string]string, masters 
 		return nil, nil, err
 	}
 	for _, name := range masters {
-		m, err := etcd.Find(all, name, peers[name])
+		m, err := etcd.FindMember(all, name, peers[name])
 		if errors.Is(err, lifecycle.NotFound) {
 			m = etcd.Member{Name: name, Peer: peers[name]}
 		} else if err != nil {
@@ -194,9 +194,9 @@ func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 			members, err := e.Cluster.Members(ctx)
 			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return m.ID == e.plannedMember().ID }), err
 		},
-		Help:   "Repair the master or the member of etcd that the reason names.",
-		Before: before,
-		Do:     func(ctx context.Context) error { return etcd.Leave(ctx, e.Cluster, e.plannedMember()) },
+		Help:         "Repair the master or the member of etcd that the reason names.",
+		Precondition: before,
+		Do:           func(ctx context.Context) error { return etcd.Leave(ctx, e.Cluster, e.plannedMember()) },
 	}
 }
 
@@ -206,7 +206,7 @@ func (e Etcd) CheckLeft(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m, err := etcd.Find(members, e.Machine.Node.Name, e.Member.Peer)
+	m, err := etcd.FindMember(members, e.Machine.Node.Name, e.Member.Peer)
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
 		return nil
@@ -220,10 +220,10 @@ func (e Etcd) CheckLeft(ctx context.Context) error {
 func (e Etcd) StopStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-stop", Effect: lifecycle.Idempotent, Summary: "stop etcd on " + e.Machine.Node.Name,
-		Help:   "Run systemctl stop etcd on the node.",
-		Before: e.Machine.CheckSameBoot,
+		Help:         "Run systemctl stop etcd on the node.",
+		Precondition: e.Machine.CheckSameBoot,
 		Do: func(ctx context.Context) error {
-			return e.Machine.Change(ctx, "ncn.etcd-stop")
+			return e.Machine.RunScript(ctx, "ncn.etcd-stop")
 		},
 	}
 }
@@ -277,22 +277,22 @@ func (e Etcd) checkMembers(ctx context.Context) error {
 	return nil
 }
 
-// AtEndStep handles a master that this run removed from etcd and that is not back. A master that was not erased joins again,
+// CleanupStep handles a master that this run removed from etcd and that is not back. A master that was not erased joins again,
 // without its old data. If the node is not a healthy member within 2 minutes, the run ends NeedsHuman.
-func (e Etcd) AtEndStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
+func (e Etcd) CleanupStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
 	node := e.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "etcd-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "if " + node + " has left etcd and was not erased, add it again",
 		Help: "Rebuild the node. No other master may fail until then.",
 		Do: func(ctx context.Context) error {
-			if !step.Tried(ctx, "etcd-leave") {
+			if !step.WasAttempted(ctx, "etcd-leave") {
 				return nil
 			}
 			members, err := e.Cluster.Members(ctx)
 			if err != nil {
 				return err
 			}
-			m, err := etcd.Find(members, node, e.Member.Peer)
+			m, err := etcd.FindMember(members, node, e.Member.Peer)
 			if err != nil && !errors.Is(err, lifecycle.NotFound) || m.Name != "" {
 				return err
 			}
@@ -319,7 +319,7 @@ func (e Etcd) joinAgain(ctx context.Context) error {
 	if _, err := etcd.Join(ctx, e.Cluster, old.Peer, old.ID); err != nil {
 		return err
 	}
-	return e.Machine.Change(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID, disk.Token(ctx))
+	return e.Machine.RunScript(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID, disk.WipeToken(ctx))
 }
 
 // IsHealthy reports whether the node has a healthy member.

@@ -24,7 +24,7 @@ type FirstMaster struct {
 }
 
 // CheckNotFirstMaster refuses unless another master is the first master.
-func (f FirstMaster) CheckIsOther(ctx context.Context) error {
+func (f FirstMaster) CheckNotFirstMaster(ctx context.Context) error {
 	switch first, err := f.readName(ctx); {
 	case err != nil:
 		return err
@@ -75,8 +75,8 @@ func (f FirstMaster) promoteOtherMaster(ctx context.Context) error {
 			err = f.InstallDocs(ctx, f.Machine.Peer(m))
 		}
 		if err == nil {
-			lifecycle.Notify(ctx, "the promotion of "+m.Name, "it becomes the first master")
-			err = f.Machine.Peer(m).Change(ctx, "ncn.promote")
+			lifecycle.NotifyWaiting(ctx, "the promotion of "+m.Name, "it becomes the first master")
+			err = f.Machine.Peer(m).RunScript(ctx, "ncn.promote")
 		}
 		if err == nil {
 			return bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "first-master-hostname", m.Name) })

@@ -446,7 +446,7 @@ func (s Selection) checkUnchanged(now Selection) error {
 	return nil
 }
 
-// LacksTables reports whether a disk of the running system has lost its partition table.
-func LacksTables(devices []Device) bool {
+// LacksPartitionTable reports whether a disk of the running system has lost its partition table.
+func LacksPartitionTable(devices []Device) bool {
 	return slices.ContainsFunc(devices, func(d Device) bool { return d.Type == "disk" && d.carriesSystem() && d.Signature == "" })
 }

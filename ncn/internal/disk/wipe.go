@@ -40,7 +40,7 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "wipe", Effect: lifecycle.OneShot, Timeout: wipeTimeout, Summary: summary,
 		Help: "If a disk is mounted, foreign or new: correct that, and make a new plan.",
-		Done: w.isWiped, Before: before, Do: w.wipeDisks,
+		Done: w.isWiped, Precondition: before, Do: w.wipeDisks,
 	}
 }
 
@@ -77,13 +77,13 @@ func (w Wiper) checkSameDisks(ctx context.Context) (digest string, err error) {
 func (w Wiper) CheckNoneAdded(ctx context.Context) error {
 	node := w.Machine.Node
 	var devices []Device
-	err := lifecycle.Wait(ctx, node.Name+" to list its disks", w.Machine.Interval(), 2*time.Minute, func(ctx context.Context) (bool, string, error) {
+	err := lifecycle.Wait(ctx, node.Name+" to list its disks", w.Machine.PollInterval(), 2*time.Minute, func(ctx context.Context) (bool, string, error) {
 		var err error
 		devices, _, err = List(ctx, w.Machine)
 		return err == nil, "", err
 	})
 	if errors.Is(err, lifecycle.Timeout) && ctx.Err() == nil {
-		lifecycle.Remark(ctx, node.Name+" did not answer, so it was not checked for disks that were added after the wipe: its boot may erase them too")
+		lifecycle.SetStepMessage(ctx, node.Name+" did not answer, so it was not checked for disks that were added after the wipe: its boot may erase them too")
 		return nil
 	}
 	if err != nil {
@@ -108,17 +108,17 @@ func (w Wiper) wipeDisks(ctx context.Context) error {
 	if err := lifecycle.CheckLease(ctx); err != nil { // again: this process may have been paused, and another one may have ended the run
 		return err
 	}
-	return w.startAndWait(ctx, Token(ctx), w.buildScriptInput(digest, w.Selection.WipeTargets))
+	return w.startAndWait(ctx, WipeToken(ctx), w.buildScriptInput(digest, w.Selection.WipeTargets))
 }
 
-// Token identifies the run's wipe on the node, so that a later driver of the run finds it.
-func Token(ctx context.Context) string {
+// WipeToken identifies the run's wipe on the node, so that a later driver of the run finds it.
+func WipeToken(ctx context.Context) string {
 	return step.RunID(ctx)
 }
 
 // MayHaveErased reports whether this run's wipe has begun to write to the node's disks. The result is true if the node does not answer.
 func (w Wiper) MayHaveErased(ctx context.Context) bool {
-	l, err := w.readStatus(ctx, Token(ctx))
+	l, err := w.readStatus(ctx, WipeToken(ctx))
 	stopped := l.state == "absent" || l.state == "refused" || l.state == "failed"
 	return err != nil || l.boot != w.Machine.BootID || l.writes || !stopped
 }
@@ -216,7 +216,7 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 	if lifecycle.InDryRun(ctx) {
 		return false, nil
 	}
-	token := Token(ctx)
+	token := WipeToken(ctx)
 	look, err := w.waitStatus(ctx, token)
 	switch {
 	case err != nil:
@@ -238,12 +238,12 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	absent, look := 0, w.statusPoller(token)
-	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to report the status of its wipe", w.Machine.Interval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
+	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to report the status of its wipe", w.Machine.PollInterval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
 		if l, err = look(ctx); err != nil {
 			return false, "", err
 		}
 		if l.state == "absent" && absent == 0 && e.Begun && e.Resumed && l.boot == w.Machine.BootID {
-			err := w.Machine.Change(ctx, "ncn.wipe-fence", token, fmt.Sprint(e.Epoch))
+			err := w.Machine.RunScript(ctx, "ncn.wipe-fence", token, fmt.Sprint(e.Epoch))
 			if errors.Is(err, lifecycle.Unknown) { // the command may be repeated
 				err = step.AsTemporary(err)
 			}

@@ -26,13 +26,13 @@ func (i Installer) CopyStep(inventory lifecycle.Inventory) lifecycle.Step {
 		ID: "docs", Effect: lifecycle.Idempotent, Timeout: 30 * time.Minute,
 		Summary: "install docs-csm on " + i.Machine.Node.Name + ", from a master that has the package",
 		Help:    "Run the operation post-rebuild with the package (docs).",
-		Do:      func(ctx context.Context) error { return i.Ensure(ctx, inventory, i.Machine) },
+		Do:      func(ctx context.Context) error { return i.EnsureInstalled(ctx, inventory, i.Machine) },
 	}
 }
 
-// Ensure installs docs-csm on a master that lacks it, as CSM does before a promotion and after a
+// EnsureInstalled installs docs-csm on a master that lacks it, as CSM does before a promotion and after a
 // rebuild (docs-csm, ncn-upgrade-master-nodes.sh). The package is the named one, or else a master's.
-func (i Installer) Ensure(ctx context.Context, inventory lifecycle.Inventory, master machine.Machine) error {
+func (i Installer) EnsureInstalled(ctx context.Context, inventory lifecycle.Inventory, master machine.Machine) error {
 	i.Machine = master
 	if features, err := master.Features(ctx); err != nil || features.Has(machine.Docs) {
 		return err

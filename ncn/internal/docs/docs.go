@@ -66,7 +66,7 @@ func (i Installer) Steps() []lifecycle.Step {
 			}
 			return i.isInstalled(ctx)
 		},
-		Before: func(context.Context) error {
+		Precondition: func(context.Context) error {
 			now, err := Read(i.Path)
 			if err == nil && *now != *docs {
 				err = lifecycle.Precondition.Errorf(
@@ -97,7 +97,7 @@ func (i Installer) installWithRetry(ctx context.Context) error {
 		} else if err != nil || why == "" {
 			return err
 		}
-		lifecycle.Notify(ctx, fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.File.NEVRA, node, try, maxTries), why)
+		lifecycle.NotifyWaiting(ctx, fmt.Sprintf("rpm to install %s on %s, try %d of %d", i.File.NEVRA, node, try, maxTries), why)
 		if try == maxTries {
 			return lifecycle.Timeout.Errorf(
 				"rpm did not install %s, %d times %v apart: %s; find the program that holds rpm's lock on the node, such as a configuration run or zypper", i.File.NEVRA, maxTries, retryInterval, why)

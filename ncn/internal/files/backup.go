@@ -145,7 +145,7 @@ func isSealedUnread(m backup.Manifest) bool { return m.Sealed != nil && len(m.En
 func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	summary, check := "copy "+strings.Join(f.backupPaths(), ", ")+" to "+f.Prefix+", and read it back", f.Machine.CheckSameBoot
 	if f.Machine.BootID == "" {
-		summary, check = "record the labels and the image of "+f.Machine.Node.Name+" in "+f.Prefix, f.Machine.CheckSilent
+		summary, check = "record the labels and the image of "+f.Machine.Node.Name+" in "+f.Prefix, f.Machine.CheckUnreachable
 	}
 	switch f.Record.Source {
 	case f.Prefix:
@@ -159,7 +159,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "backup", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup store. No disk is erased before this step has succeeded.",
-		Done: f.IsComplete, Before: step.All(check, step.All(before...)),
+		Done: f.IsComplete, Precondition: step.All(check, step.All(before...)),
 		Do: func(ctx context.Context) error {
 			paths := f.backupPaths()
 			if f.Machine.BootID == "" {
@@ -231,7 +231,7 @@ func (f Backup) readFiles(ctx context.Context, paths []string, w io.Writer) ([]s
 }
 
 func backupCommand(paths []string, w io.Writer) lifecycle.Command {
-	cmd := machine.Command("ncn.backup", machine.Counted(paths)...)
+	cmd := machine.Command("ncn.backup", machine.PrefixWithCount(paths)...)
 	cmd.Stdout = w
 	return cmd
 }

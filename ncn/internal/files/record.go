@@ -46,8 +46,8 @@ type Record struct {
 	Image    *bss.Image `json:"image,omitempty"`    // the image that the node last ran in service
 	Rollback *bss.Image `json:"rollback,omitempty"` // the image before the last image change
 
-	Kube     kube.Memory `json:"kube,omitzero"`
-	Projects bool        `json:"projects,omitempty"` // the node projected content (CPS)
+	Kube     kube.NodeSnapshot `json:"kube,omitzero"`
+	Projects bool              `json:"projects,omitempty"` // the node projected content (CPS)
 	// Runs are the run that last erased the node, and the run whose cordon it took over.
 	Runs []string   `json:"runs,omitempty"`
 	OSDs *ceph.OSDs `json:"osds,omitempty"` // the OSDs that the last rebuild destroyed
@@ -63,7 +63,7 @@ type State struct {
 	// Source is the backup that has the files, or None. If Ambiguity is set, Source may be empty.
 	Source string
 	// Ambiguity explains why Source may be the wrong backup for a node that lacks its files.
-	Doubt string
+	Ambiguity string
 	// Overwrites is false if Ambiguity only concerns files that a restore would not replace.
 	Overwrites bool
 }
@@ -111,15 +111,15 @@ func (f Backup) ReadState(ctx context.Context, id machine.Identity) (s State, er
 	case id.Boot == "":
 	case f.Machine.Node.Role == lifecycle.Storage && id.Wiped != "" && id.Ceph == "": // its volumes are gone
 	case stage == Restoring:
-		s.Source, s.Doubt = id.Mark.Source, ""
+		s.Source, s.Ambiguity = id.Mark.Source, ""
 	default:
 		s.OnNode = stage != "" || len(s.Backups) == 0 || s.Source == None || id.Installed == s.Last.Installation
 	}
 	switch {
 	case len(s.Backups) == 0:
-		s.Doubt = "the node has no backup"
-	case s.Source == "" && s.Doubt == "":
-		s.Doubt = "the newest backup is of an installation that was never restored, and has changed files"
+		s.Ambiguity = "the node has no backup"
+	case s.Source == "" && s.Ambiguity == "":
+		s.Ambiguity = "the newest backup is of an installation that was never restored, and has changed files"
 	}
 	return s, nil
 }
@@ -141,7 +141,7 @@ func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *St
 				return nil
 			}
 		}
-		s.Last, s.Doubt = Record{}, cmp.Or(s.Doubt, "the manifest of "+b.Prefix+" cannot be read")
+		s.Last, s.Ambiguity = Record{}, cmp.Or(s.Ambiguity, "the manifest of "+b.Prefix+" cannot be read")
 	}
 	return nil
 }
@@ -152,12 +152,12 @@ func isUnusable(err error) bool {
 
 // CheckSource sets the ambiguities that only the archive and the node's files reveal: the source is damaged, or files have changed since the first boot of an installation that was never restored.
 func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
-	if s.Doubt != "" || s.Source == None {
+	if s.Ambiguity != "" || s.Source == None {
 		return s, nil
 	}
 	m, err := backup.Verify(ctx, f.Store, s.Source, f.Options...)
 	if isUnusable(err) || errors.Is(err, lifecycle.Invalid) {
-		s.Doubt = fmt.Sprintf("the backup %s with the node's files cannot be read (%v)", s.Source, err)
+		s.Ambiguity = fmt.Sprintf("the backup %s with the node's files cannot be read (%v)", s.Source, err)
 		return s, nil
 	}
 	if err != nil || s.OnNode || f.Machine.BootID == "" {
@@ -172,7 +172,7 @@ func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
 		}
 	}
 	if len(unsaved) > 0 {
-		s.Doubt = fmt.Sprintf("the node was installed after the backup %s and never restored, and /%s has changed since",
+		s.Ambiguity = fmt.Sprintf("the node was installed after the backup %s and never restored, and /%s has changed since",
 			s.Source, unsaved[0])
 		s.Overwrites = len(overwrittenBy(m, unsaved)) > 0
 	}
@@ -183,7 +183,7 @@ func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
 // that the backup lacks or has with other content.
 func (f Backup) listUnsaved(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
 	var out strings.Builder // the output can exceed the limit of Result
-	cmd := machine.Command("ncn.changed", machine.Counted(roots)...)
+	cmd := machine.Command("ncn.changed", machine.PrefixWithCount(roots)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
 		return nil, err

@@ -29,7 +29,7 @@ func (f Backup) RestoreSteps() []lifecycle.Step {
 			ID: "site-network", Effect: lifecycle.Idempotent, Summary: "reconfigure lan0 of " + M001 + " (wicked ifreload)",
 			Help: "Run wicked ifreload lan0 on the node.",
 			Do: func(ctx context.Context) error {
-				return f.Machine.Change(ctx, "ncn.reload-network", "lan0")
+				return f.Machine.RunScript(ctx, "ncn.reload-network", "lan0")
 			},
 		})
 	}
@@ -71,13 +71,13 @@ func (f Backup) restoreStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "restore", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup and the node's file systems.",
-		Done: f.isRestored, Before: step.All(f.checkMayRestore, f.checkStillBlank),
+		Done: f.isRestored, Precondition: step.All(f.checkMayRestore, f.checkStillBlank),
 		Do: func(ctx context.Context) error {
 			id, err := f.Machine.Identify(ctx)
 			if err == nil && id.Mark.Stage == "" {
 				var isKept bool
 				if isKept, err = f.hasKeptVolumes(ctx); isKept {
-					lifecycle.Remark(ctx, "Ceph's files have survived the installation, and are kept")
+					lifecycle.SetStepMessage(ctx, "Ceph's files have survived the installation, and are kept")
 					kept := f
 					kept.Source = Current
 					return kept.writeStageMark(ctx, id, Returning)
@@ -130,7 +130,7 @@ func (f Backup) writeStageMark(ctx context.Context, id machine.Identity, stage s
 	if id.Mark.Stage == "" && f.Installs {
 		id.Mark.Image = boot.ImageOf(id.CmdLine)
 	}
-	return f.Machine.Change(ctx, "ncn.mark-files", stage, cmp.Or(f.Source, id.Mark.Source), id.Mark.Image)
+	return f.Machine.RunScript(ctx, "ncn.mark-files", stage, cmp.Or(f.Source, id.Mark.Source), id.Mark.Image)
 }
 
 // isRestored reports whether the node has the files, and its mark records the restore.
@@ -161,7 +161,7 @@ func (f Backup) restoreArchive(ctx context.Context, before func(context.Context,
 		if err := before(ctx, m); err != nil {
 			return err
 		}
-		lifecycle.Notify(ctx, "the files of "+f.Machine.Node.Name, summarizeChanges(m, had))
+		lifecycle.NotifyWaiting(ctx, "the files of "+f.Machine.Node.Name, summarizeChanges(m, had))
 		if err = f.unpackOnNode(ctx, tar, m); errors.Is(err, lifecycle.Unknown) { // I9
 			if now, unseen := f.statPaths(ctx, manifestPaths(m)); unseen == nil && firstMismatch(m, now) == "" {
 				return nil
@@ -196,7 +196,7 @@ func (f Backup) saveReplaced(ctx context.Context, m backup.Manifest) error {
 	}
 	f.Info.Run, f.Record.Source = f.Info.Run+".replaced", f.Source
 	f.Prefix = backup.Prefix(f.Machine.Node.Name, NextTime(all, f.Info.Created), f.Info.Run)
-	lifecycle.Remark(ctx, "the replaced files are in "+f.Prefix)
+	lifecycle.SetStepMessage(ctx, "the replaced files are in "+f.Prefix)
 	return f.createAndVerify(ctx, unsaved)
 }
 
@@ -277,7 +277,7 @@ func manifestPaths(m backup.Manifest) []string {
 // statPaths reads the state of these paths on the node. Missing paths are left out.
 func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileStat, error) {
 	var out bytes.Buffer // the output can exceed the limit of Result
-	cmd := machine.Command("ncn.sums", machine.Counted(paths)...)
+	cmd := machine.Command("ncn.sums", machine.PrefixWithCount(paths)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
 		return nil, err
@@ -316,7 +316,7 @@ func expectedStats(m backup.Manifest) map[string]fileStat {
 			should[e.Path] = fileStat{what(0x4000), "-"}
 		case backup.Symlink:
 			should[e.Path] = fileStat{what(0xa000), fmt.Sprintf("%x", sha256.Sum256([]byte(e.Link)))}
-		case backup.Link:
+		case backup.Hardlink:
 			should[e.Path] = should[e.Link]
 		}
 	}
@@ -344,7 +344,7 @@ func summarizeChanges(m backup.Manifest, had map[string]fileStat) string {
 	for _, c := range backup.Changes(m, sums) {
 		n[c.Effect]++
 	}
-	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", n[backup.Added], n[backup.Replaced], n[backup.Same])
+	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", n[backup.Added], n[backup.Replaced], n[backup.Unchanged])
 }
 
 func restoreCommand(args []string, tar io.Reader) lifecycle.Command {

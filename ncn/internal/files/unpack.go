@@ -147,7 +147,7 @@ func permissionSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 }
 
 func (u *unpackPlan) scriptArgs() []string {
-	return slices.Concat([]string{u.name}, machine.Counted(u.stay), machine.Counted(u.uses))
+	return slices.Concat([]string{u.name}, machine.PrefixWithCount(u.stay), machine.PrefixWithCount(u.uses))
 }
 
 // writeArchive writes the archive for restore.sh: the entries of r with the names under which they are unpacked, and then, only if r

@@ -275,7 +275,7 @@ func (b NetworkBoot) checkPods(ctx context.Context) error {
 		}
 		serves := map[string]bool{}
 		for _, p := range list.Pods {
-			if ready, _ := p.Ready(); !p.Finished() {
+			if ready, _ := p.Ready(); !p.IsFinished() {
 				serves[p.Labels[s.label]] = serves[p.Labels[s.label]] || ready || p.Node == b.Node.Name
 			}
 		}

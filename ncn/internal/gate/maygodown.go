@@ -144,7 +144,7 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == "" }); own.Name == "" && at >= 0 {
 		own = members[at] // all peers have started, so this member was added for the node
 	}
-	if err := etcd.MayLeave(members, own); err != nil {
+	if err := etcd.CheckCanLeave(members, own); err != nil {
 		return newBlocker("%v", err)
 	}
 	return nil
@@ -211,7 +211,7 @@ func (c Cluster) checkEmpty(ctx context.Context, node lifecycle.Node) error {
 	p, err := kube.Predict(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
 		left, err := c.Kube.Pods(ctx, kube.PodQuery{Node: node.Name})
-		if slices.ContainsFunc(left.Pods, func(p kube.Pod) bool { return p.Deleting.IsZero() && !p.Mirror() && !p.Finished() }) {
+		if slices.ContainsFunc(left.Pods, func(p kube.Pod) bool { return p.Deleting.IsZero() && !p.IsMirror() && !p.IsFinished() }) {
 			return newTemporaryBlocker("its Node was deleted, and still has pods")
 		}
 		return err
@@ -220,7 +220,7 @@ func (c Cluster) checkEmpty(ctx context.Context, node lifecycle.Node) error {
 		return err
 	}
 	var pods []string
-	for _, f := range p.Left() {
+	for _, f := range p.RemainingPods() {
 		pods = append(pods, f.Pod.String())
 	}
 	if len(pods) > 0 {
@@ -233,8 +233,8 @@ func (c Cluster) checkEmpty(ctx context.Context, node lifecycle.Node) error {
 	if !n.Unschedulable && node.Role == lifecycle.Worker && !c.isWiped(ctx, node) {
 		return newBlocker("the node is not cordoned, and may get a pod at any moment; drain it first")
 	}
-	if blocked := p.Blocked(); len(blocked) > 0 {
-		return newTemporaryBlocker("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod, blocked[0].Why)
+	if blocked := p.BlockedPods(); len(blocked) > 0 {
+		return newTemporaryBlocker("the pod %s tolerates the cordon, and may not be disrupted now: %s", blocked[0].Pod, blocked[0].Reason)
 	}
 	volumes, err := kube.AttachedVolumes(ctx, c.Kube, node.Name, c.Drain...)
 	if err != nil || len(volumes) == 0 {
@@ -272,12 +272,12 @@ func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error 
 	if err := p.Err(); err != nil {
 		return err
 	}
-	if i := slices.IndexFunc(p.Blocked(), func(f kube.PodForecast) bool { return len(f.Budgets) > 1 }); i >= 0 {
-		return newBlocker("the pod %s can never be evicted: %s", p.Blocked()[i].Pod, p.Blocked()[i].Why)
+	if i := slices.IndexFunc(p.BlockedPods(), func(f kube.PodForecast) bool { return len(f.Budgets) > 1 }); i >= 0 {
+		return newBlocker("the pod %s can never be evicted: %s", p.BlockedPods()[i].Pod, p.BlockedPods()[i].Reason)
 	}
-	for _, f := range p.Blocked() {
-		if slices.ContainsFunc(f.Budgets, func(b kube.BudgetView) bool { return b.Allowed == 0 }) {
-			return newTemporaryBlocker("the pod %s cannot be evicted now: %s", f.Pod, f.Why)
+	for _, f := range p.BlockedPods() {
+		if slices.ContainsFunc(f.Budgets, func(b kube.BudgetStatus) bool { return b.Allowed == 0 }) {
+			return newTemporaryBlocker("the pod %s cannot be evicted now: %s", f.Pod, f.Reason)
 		}
 	}
 	return nil

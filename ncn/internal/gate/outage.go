@@ -52,17 +52,17 @@ func (o Outage) MayGoDown(ctx context.Context) error { return o.Cluster.MayGoDow
 func (o Outage) CheckNotInUse(ctx context.Context) error { return o.Cluster.CheckNotInUse(ctx, o.Node) }
 
 // PrecheckCapacity is CanSpare without temporary blockers, which a run waits for.
-func (o Outage) CouldSpare(ctx context.Context) error { return ignoreTemporary(o.CanSpare(ctx)) }
+func (o Outage) PrecheckCapacity(ctx context.Context) error { return ignoreTemporary(o.CanSpare(ctx)) }
 
 // PrecheckEviction is [Cluster.CheckEvictable] without temporary blockers.
-func (o Outage) CouldEvict(ctx context.Context) error {
+func (o Outage) PrecheckEviction(ctx context.Context) error {
 	return ignoreTemporary(o.Cluster.CheckEvictable(ctx, o.Node))
 }
 
 // PrecheckShutdown is MayGoDown without temporary blockers. Pods are ignored if the plan drains the node.
-func (o Outage) CouldGoDown(ctx context.Context) error {
+func (o Outage) PrecheckShutdown(ctx context.Context) error {
 	if o.drains {
-		return o.CouldSpare(ctx)
+		return o.PrecheckCapacity(ctx)
 	}
 	return ignoreTemporary(o.MayGoDown(ctx))
 }
@@ -89,7 +89,7 @@ func (o Outage) CheckHealthCommand(ctx context.Context) error {
 
 // WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
 func (o Outage) WaitForCapacity(ctx context.Context) error {
-	return lifecycle.Wait(ctx, o.Capacity(), o.Cluster.Poll, o.Cluster.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, o.DescribeCapacityWait(), o.Cluster.Poll, o.Cluster.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
 		err := o.CanSpare(ctx)
 		if errors.As(err, new(*Blocker)) {
 			return false, err.Error(), lifecycle.SafePoint(ctx)
@@ -99,7 +99,7 @@ func (o Outage) WaitForCapacity(ctx context.Context) error {
 }
 
 // DescribeCapacityWait describes the condition of WaitForCapacity, for progress messages.
-func (o Outage) Capacity() string {
+func (o Outage) DescribeCapacityWait() string {
 	if o.Node.Role == lifecycle.Master {
 		return "every other master to be in service before " + o.Node.Name + " is drained"
 	}
@@ -122,7 +122,7 @@ func (o Outage) CanSpareStep() lifecycle.Step {
 		ID: "wait-capacity", Effect: lifecycle.Read, Timeout: timeout + time.Minute,
 		Summary: "wait until the cluster can do without " + o.Node.Name,
 		Help:    "Bring back the node that the reason names.",
-		Before: func(ctx context.Context) error {
+		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) { // shows what the run would wait for
 				return o.Cluster.MayBegin(ctx, o.Node)
 			}
@@ -138,9 +138,9 @@ func (o Outage) CanSpareStep() lifecycle.Step {
 func (o Outage) MayGoDownStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepMayGoDown, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
-		Summary: "wait until " + o.Node.Name + " has no pods and no volumes, and can be spared",
-		Help:    "Evict the pods that the reason names, or find out why their volumes are still attached.",
-		Before:  step.All(before...),
+		Summary:      "wait until " + o.Node.Name + " has no pods and no volumes, and can be spared",
+		Help:         "Evict the pods that the reason names, or find out why their volumes are still attached.",
+		Precondition: step.All(before...),
 		Do: func(ctx context.Context) error {
 			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.checkMayGoDown)
 		},
@@ -185,9 +185,9 @@ func (o Outage) Recheck(ctx context.Context) error {
 func (o Outage) LockStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepLock, Effect: lifecycle.Idempotent, Temporary: true,
-		Summary: "keep other runs from taking a " + string(o.Node.Role) + " node down",
-		Help:    "Another run has a node of this role out of service. Wait for that run, or cancel it.",
-		Before:  func(ctx context.Context) error { return o.Cluster.CheckLock(ctx, o.Node) },
+		Summary:      "keep other runs from taking a " + string(o.Node.Role) + " node down",
+		Help:         "Another run has a node of this role out of service. Wait for that run, or cancel it.",
+		Precondition: func(ctx context.Context) error { return o.Cluster.CheckLock(ctx, o.Node) },
 		Do: func(ctx context.Context) error {
 			return o.Cluster.Wait(ctx, "Kubernetes, to take the lock", 5*time.Minute, func(ctx context.Context) error {
 				return o.Cluster.Lock(ctx, o.Node)
@@ -221,8 +221,8 @@ func (o Outage) IsBackStep() lifecycle.Step {
 	}
 }
 
-// MemberStep waits until a master is healthy in etcd.
-func (o Outage) MemberStep() lifecycle.Step {
+// EtcdMemberStep waits until a master is healthy in etcd.
+func (o Outage) EtcdMemberStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-member", Effect: lifecycle.Read, Timeout: max(o.BackTimeout, step.BootTimeout),
 		Summary: "wait until " + o.Node.Name + " is healthy in etcd",
@@ -242,10 +242,10 @@ func (o Outage) UncordonStep(leftBy string) lifecycle.Step {
 		Help:    "Check Kubernetes, then run the operation uncordon.",
 		Do: func(ctx context.Context) error {
 			if !o.MayTakePods(ctx) {
-				lifecycle.Remark(ctx, o.Node.Name+" stays cordoned, because it is not back; repair the node, and uncordon it")
+				lifecycle.SetStepMessage(ctx, o.Node.Name+" stays cordoned, because it is not back; repair the node, and uncordon it")
 				return ctx.Err()
 			}
-			opts := []kube.Option{kube.WithTimeout(step.SettleTimeout), kube.WithPoll(o.Cluster.Poll)}
+			opts := []kube.Option{kube.WithTimeout(step.SettleTimeout), kube.WithPollInterval(o.Cluster.Poll)}
 			err := kube.Uncordon(ctx, o.Cluster.Kube, o.Node.Name, opts...)
 			if err == nil && leftBy != "" && step.Succeeded(ctx, stepIsBack) {
 				err = kube.Uncordon(ctx, o.Cluster.Kube, o.Node.Name, append(opts, kube.WithOwner(leftBy))...)
@@ -264,7 +264,7 @@ func (o Outage) MayTakePods(ctx context.Context) bool {
 		return false
 	}
 	timeout := o.BackTimeout
-	if step.Succeeded(ctx, "boot") || step.Tried(ctx, stepIsBack) { // no boot is left to wait for
+	if step.Succeeded(ctx, "boot") || step.WasAttempted(ctx, stepIsBack) { // no boot is left to wait for
 		timeout = min(timeout, 90*time.Second+o.Cluster.Steady)
 	}
 	return o.Cluster.WaitBack(ctx, o.Node, timeout) == nil

@@ -153,7 +153,7 @@ func (v *validation) updateSuite(ctx context.Context, s *Suite) error {
 	within, cancel := context.WithTimeout(ctx, suiteTimeout)
 	defer cancel()
 	if s.Asked == 0 { // a node that does not answer takes minutes
-		lifecycle.Notify(ctx, "the suite "+s.Name, "")
+		lifecycle.NotifyWaiting(ctx, "the suite "+s.Name, "")
 	}
 	answer, err := v.fetchAnswer(within, s.Name)
 	if err == nil {
@@ -205,7 +205,7 @@ func (v *validation) skipNodesReady(ctx context.Context, tests []Test) {
 		}
 	}
 	if len(v.waived) == 0 { // do not overwrite the remark about a waiver
-		lifecycle.Remark(ctx, "the test of all Nodes is skipped: "+why)
+		lifecycle.SetStepMessage(ctx, "the test of all Nodes is skipped: "+why)
 	}
 }
 
@@ -216,7 +216,7 @@ func (v *validation) applyWaivers(ctx context.Context, tests []Test) []Test {
 		if reason := v.config.Waiver(t.Title); reason != "" && t.Failed() {
 			tests[i].Skipped, tests[i].Message = true, "waived ("+printable.Line(reason, maxMessage)+"): "+t.Message
 			v.waived = slices.Compact(slices.Sorted(slices.Values(append(v.waived, t.Title))))
-			lifecycle.Remark(ctx, "failed, and waived: "+strings.Join(v.waived, "; "))
+			lifecycle.SetStepMessage(ctx, "failed, and waived: "+strings.Join(v.waived, "; "))
 		}
 	}
 	return tests

@@ -35,10 +35,10 @@ func (d Drain) Step(before ...step.Check) lifecycle.Step {
 		Summary: "cordon " + d.Outage.Node.Name + ", and evict its pods",
 		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",
 		Done: func(ctx context.Context) (bool, error) {
-			return d.checkPrediction(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.Empty() })
+			return d.checkPrediction(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.IsEmpty() })
 		},
-		Before: step.All(step.All(before...), d.Outage.CouldSpare, d.Outage.CouldEvict),
-		Do:     d.cordonAndEvict,
+		Precondition: step.All(step.All(before...), d.Outage.PrecheckCapacity, d.Outage.PrecheckEviction),
+		Do:           d.cordonAndEvict,
 	}
 }
 
@@ -53,7 +53,7 @@ func (d Drain) drainOptions() []kube.Option {
 		opts = append(opts, kube.SkipStrandedPods())
 	}
 	if d.Node.IsOff != nil {
-		opts = append(opts, kube.WithProof(d.Node.IsOff))
+		opts = append(opts, kube.WithPowerOffProof(d.Node.IsOff))
 	}
 	return opts
 }
@@ -68,7 +68,7 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 	if err == nil && d.GoesDown {
 		err = services.MovePostgresLeaders(ctx, d.Services.newWorker(), d.Services.waitOptions()...)
 		if d.Services.WaivesPostgres && (errors.Is(err, lifecycle.Timeout) || errors.Is(err, lifecycle.Precondition)) {
-			lifecycle.Remark(ctx, "waived: "+err.Error())
+			lifecycle.SetStepMessage(ctx, "waived: "+err.Error())
 			err = nil
 		}
 	}
@@ -127,8 +127,8 @@ func (d Drain) cordonWithCapacity(ctx context.Context) error {
 			return err
 		}
 		if slices.ContainsFunc(nodes, func(n kube.Node) bool { return kube.CordonedBy(n) != "" && n.Name < d.Outage.Node.Name }) {
-			lifecycle.Notify(ctx, d.Outage.Capacity(), "another node is drained first")
-			if err := step.Sleep(ctx, 2*d.Node.Machine.Interval()); err != nil {
+			lifecycle.NotifyWaiting(ctx, d.Outage.DescribeCapacityWait(), "another node is drained first")
+			if err := step.Sleep(ctx, 2*d.Node.Machine.PollInterval()); err != nil {
 				return err
 			}
 		}

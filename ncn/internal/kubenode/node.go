@@ -21,9 +21,9 @@ const undoTimeout = 30 * time.Second
 // Node is a node in Kubernetes.
 type Node struct {
 	API     kube.API
-	Machine machine.Machine // its Exec may be nil
-	Memory  kube.Memory     // the node's state to restore; without a UID if it was not in Kubernetes
-	LeftBy  string          // the ended run whose cordon this plan takes over, or ""
+	Machine machine.Machine   // its Exec may be nil
+	Memory  kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
+	LeftBy  string            // the ended run whose cordon this plan takes over, or ""
 	// HasEnded reports whether a run is known to have ended.
 	HasEnded func(ctx context.Context, run string) bool
 	// IsBack checks that the node is back in service. It is nil if the site cannot run commands on the node.
@@ -36,7 +36,7 @@ type Node struct {
 
 func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
 	if n.Machine.Poll > 0 {
-		return append(more, kube.WithPoll(n.Machine.Poll))
+		return append(more, kube.WithPollInterval(n.Machine.Poll))
 	}
 	return more
 }
@@ -46,12 +46,12 @@ func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
 const rejoinedKey = "lifecycle.ncnkit.io/rejoined"
 
 // HasLostLabels reports whether the Node that had describes is missing, or was replaced by a Node without its labels and taints.
-func HasLost(now, had kube.Memory) bool {
+func HasLostLabels(now, had kube.NodeSnapshot) bool {
 	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
 }
 
 // stateToRestore returns Memory, always with the node's name and rejoinedKey.
-func (n Node) stateToRestore() kube.Memory {
+func (n Node) stateToRestore() kube.NodeSnapshot {
 	m := n.Memory
 	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
 	maps.Copy(m.Annotations, n.Memory.Annotations)
@@ -74,7 +74,7 @@ func (n Node) RemoveStep() lifecycle.Step {
 			}
 			return err == nil && now.UID != n.Memory.UID, err
 		},
-		Before: func(ctx context.Context) error {
+		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) {
 				return lifecycle.NotYet
 			}
@@ -84,7 +84,7 @@ func (n Node) RemoveStep() lifecycle.Step {
 			return step.All(n.MayRemove)(ctx)
 		},
 		Do: func(ctx context.Context) error {
-			return kube.Remove(ctx, n.API, n.Memory, n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithProof(n.IsOff))...)
+			return kube.RemoveNode(ctx, n.API, n.Memory, n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))...)
 		},
 	}
 }
@@ -100,7 +100,7 @@ func (n Node) RejoinStep() lifecycle.Step {
 			if lifecycle.InDryRun(ctx) {
 				return false, nil
 			}
-			ok, _, err := kube.Rejoined(ctx, n.API, n.stateToRestore())
+			ok, _, err := kube.HasRejoined(ctx, n.API, n.stateToRestore())
 			return ok, err
 		},
 		Do: func(ctx context.Context) error {
@@ -119,8 +119,8 @@ func (n Node) UncordonStep() lifecycle.Step {
 			now, err := n.API.Node(ctx, name)
 			return err == nil && !now.Unschedulable, err
 		},
-		Before: n.checkMayUncordon,
-		Do:     func(ctx context.Context) error { return kube.Uncordon(ctx, n.API, name, kube.AnyOwner()) },
+		Precondition: n.checkMayUncordon,
+		Do:           func(ctx context.Context) error { return kube.Uncordon(ctx, n.API, name, kube.AnyOwner()) },
 	}
 }
 
@@ -150,8 +150,8 @@ func (n Node) checkMayUncordon(ctx context.Context) error {
 		"or, if there is no such run, kubectl uncordon %s", by, name)
 }
 
-// UncordonLeftStep undoes the cordon of an ended run, and keeps other cordons.
-func (n Node) UncordonLeftStep() lifecycle.Step {
+// UncordonLeftoverStep undoes the cordon of an ended run, and keeps other cordons.
+func (n Node) UncordonLeftoverStep() lifecycle.Step {
 	name := n.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "uncordon", Effect: lifecycle.Idempotent, Summary: "put " + name + " back into service",
@@ -175,15 +175,15 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 		Summary: "undo this run's cordon of " + name,
 		Help:    "If the node was erased and its files are not restored, keep it out of service, and rebuild it.",
 		Do: func(ctx context.Context) error {
-			isWiped := step.Succeeded(ctx, "wipe") || step.Tried(ctx, "power-off")
+			isWiped := step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "power-off")
 			if isWiped && (!step.Succeeded(ctx, "restore") || !step.Succeeded(ctx, "rejoin")) {
 				return n.keepCordoned(ctx)
 			}
 			if isWiped && !o.MayTakePods(ctx) { // the new Node has registered without a cordon
-				lifecycle.Remark(ctx, name+" is cordoned, because it is not back; repair the node, and uncordon it")
+				lifecycle.SetStepMessage(ctx, name+" is cordoned, because it is not back; repair the node, and uncordon it")
 				return kube.Cordon(ctx, n.API, name, n.kubeOptions()...)
 			}
-			return lifecycle.Wait(ctx, "Kubernetes, to uncordon "+name, n.Machine.Interval(), step.SettleTimeout,
+			return lifecycle.Wait(ctx, "Kubernetes, to uncordon "+name, n.Machine.PollInterval(), step.SettleTimeout,
 				func(ctx context.Context) (bool, string, error) {
 					return true, "", n.uncordonUnlessErased(ctx, mayBeErased)
 				})
@@ -199,7 +199,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 		timeout = undoTimeout
 	}
 	var now kube.Node
-	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned", n.Machine.Interval(), timeout,
+	err := lifecycle.Wait(ctx, node+" to register in Kubernetes, so that it can be cordoned", n.Machine.PollInterval(), timeout,
 		func(ctx context.Context) (bool, string, error) {
 			err := kube.Cordon(ctx, n.API, node, n.kubeOptions()...)
 			if err == nil {
@@ -218,7 +218,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 	if step.Succeeded(ctx, "restore") {
 		why = "it has not rejoined; repair it, and run the operation post-rebuild-kube"
 	}
-	lifecycle.Remark(ctx, node+" stays cordoned: "+why)
+	lifecycle.SetStepMessage(ctx, node+" stays cordoned: "+why)
 	if now.UID == n.Memory.UID { // the Node from before the erasing
 		return nil
 	}
@@ -229,7 +229,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 
 // mayBeBooting reports whether the run has turned the node on, and has not given up waiting for it.
 func (n Node) mayBeBooting(ctx context.Context) bool {
-	if !step.Tried(ctx, "power-on") || step.HasGivenUp(ctx, "boot-script", "boot", "host-key", "rejoin") {
+	if !step.WasAttempted(ctx, "power-on") || step.HasGivenUp(ctx, "boot-script", "boot", "host-key", "rejoin") {
 		return false
 	}
 	off, _ := n.IsOff(ctx)
@@ -244,7 +244,7 @@ func (n Node) uncordonUnlessErased(ctx context.Context, mayBeErased func(context
 	case err != nil:
 		return err
 	case now.UID == n.Memory.UID && kube.CordonedBy(now) == step.RunID(ctx) && mayBeErased(ctx):
-		lifecycle.Remark(ctx, name+" stays cordoned: the erasing began, and the node has not come back; rebuild it")
+		lifecycle.SetStepMessage(ctx, name+" stays cordoned: the erasing began, and the node has not come back; rebuild it")
 		return nil
 	}
 	return kube.Uncordon(ctx, n.API, name, n.kubeOptions()...)

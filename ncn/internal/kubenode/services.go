@@ -98,7 +98,7 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 // pullImages retries when a worker did not answer, or showed an unknown host key. Such a worker may be in a rebuild itself: it is
 // skipped once Kubernetes reports it as not ready, and answers after its rebuild.
 func (s Services) pullImages(ctx context.Context) error {
-	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.Interval(), s.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.PollInterval(), s.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
 		err := services.PullImages(ctx, s.newWorker(), s.Images)
 		if err != nil && areAllUnreachable(err) {
 			return false, err.Error(), nil

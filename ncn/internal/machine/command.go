@@ -31,5 +31,7 @@ func Command(name string, args ...string) lifecycle.Command {
 	return lifecycle.Command{Name: name, Script: string(script), Args: args}
 }
 
-// Counted prefixes a list of arguments with its length, as the scripts expect.
-func Counted(list []string) []string { return append([]string{strconv.Itoa(len(list))}, list...) }
+// PrefixWithCount prefixes a list of arguments with its length, as the scripts expect.
+func PrefixWithCount(list []string) []string {
+	return append([]string{strconv.Itoa(len(list))}, list...)
+}

@@ -47,17 +47,17 @@ func (id Identity) InstalledAt() time.Time {
 }
 
 // CheckReachable returns an error unless an installed system with a known host key answers at the node's address.
-func (m Machine) CheckAnswers(ctx context.Context) error {
+func (m Machine) CheckReachable(ctx context.Context) error {
 	id, err := m.Inspect(ctx)
 	if err == nil && id.XName == "" && m.Node.XName != "" { // its first boot has failed
-		return m.Match(id)
+		return m.CheckMatches(id)
 	}
 	return err
 }
 
-// CheckSilent refuses a node that answers, for a plan that has not backed up the node's files.
-func (m Machine) CheckSilent(ctx context.Context) error {
-	if m.CheckAnswers(ctx) == nil {
+// CheckUnreachable refuses a node that answers, for a plan that has not backed up the node's files.
+func (m Machine) CheckUnreachable(ctx context.Context) error {
+	if m.CheckReachable(ctx) == nil {
 		return lifecycle.Precondition.Errorf("the node answers now, and may have newer files than its backup; make a new plan")
 	}
 	return ctx.Err()
@@ -119,7 +119,7 @@ func parseIdentity(out []byte) (Identity, error) {
 }
 
 // CheckMatches refuses a machine other than the planned one. The runner has checked the host key; CheckMatches compares the xname and the DMI UUID, which are independent of the key and of each other (I2). A node without an xname in the inventory needs neither, and cannot be erased.
-func (m Machine) Match(id Identity) error {
+func (m Machine) CheckMatches(id Identity) error {
 	switch {
 	case m.Node.XName != "" && (id.XName == "" || id.UUID == ""):
 		return lifecycle.Precondition.Errorf(
@@ -139,7 +139,7 @@ func (m Machine) Match(id Identity) error {
 func (m Machine) Identify(ctx context.Context) (Identity, error) {
 	id, err := m.Inspect(ctx)
 	if err == nil {
-		err = m.Match(id)
+		err = m.CheckMatches(id)
 	}
 	return id, err
 }

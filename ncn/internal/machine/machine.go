@@ -24,8 +24,8 @@ type Machine struct {
 	Timeouts step.Timeouts
 }
 
-// Interval returns the polling interval of most waits.
-func (m Machine) Interval() time.Duration { return cmp.Or(m.Poll, step.DefaultPoll) }
+// PollInterval returns the polling interval of most waits.
+func (m Machine) PollInterval() time.Duration { return cmp.Or(m.Poll, step.DefaultPoll) }
 
 // Peer returns another node that the same runner reaches.
 func (m Machine) Peer(node lifecycle.Node) Machine {
@@ -56,8 +56,8 @@ func (m Machine) RunFenced(ctx context.Context, cmd lifecycle.Command) (lifecycl
 	return m.Run(ctx, cmd)
 }
 
-// Change is RunFenced for a script whose output does not matter.
-func (m Machine) Change(ctx context.Context, script string, args ...string) error {
+// RunScript is RunFenced for a script whose output does not matter.
+func (m Machine) RunScript(ctx context.Context, script string, args ...string) error {
 	_, err := m.RunFenced(ctx, Command(script, args...))
 	return err
 }
@@ -69,18 +69,18 @@ const (
 	S3Balancer = "s3-balancer" // haproxy and keepalived, which hold the S3 address
 )
 
-// Offers reports whether the node has one of the files and services of offers.sh.
-func (m Machine) Offers(ctx context.Context, what string) (bool, error) {
+// HasResource reports whether the node has one of the files and services of offers.sh.
+func (m Machine) HasResource(ctx context.Context, what string) (bool, error) {
 	out, err := m.Run(ctx, Command("ncn.offers", what))
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "yes", err
 }
 
-// WaitOffer waits until a service that was just started works. A kubelet needs up to 5 minutes to
+// WaitForResource waits until a service that was just started works. A kubelet needs up to 5 minutes to
 // start a container that has crashed.
-func (m Machine) WaitOffer(ctx context.Context, what, advice string) error {
-	return lifecycle.Wait(ctx, what+" on "+m.Node.Name, m.Interval(), 10*time.Minute,
+func (m Machine) WaitForResource(ctx context.Context, what, advice string) error {
+	return lifecycle.Wait(ctx, what+" on "+m.Node.Name, m.PollInterval(), 10*time.Minute,
 		func(ctx context.Context) (bool, string, error) {
-			ok, err := m.Offers(ctx, what)
+			ok, err := m.HasResource(ctx, what)
 			return ok, advice, err
 		})
 }

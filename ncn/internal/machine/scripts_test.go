@@ -84,9 +84,9 @@ func TestInspectScript(t *testing.T) {
 			require.Equal(t, tt.want, got)
 
 			var m Machine
-			require.NoError(t, m.Match(got))
+			require.NoError(t, m.CheckMatches(got))
 			m.Node.XName = "x"
-			require.Equal(t, tt.name == "CSM", m.Match(got) == nil)
+			require.Equal(t, tt.name == "CSM", m.CheckMatches(got) == nil)
 		})
 	}
 }

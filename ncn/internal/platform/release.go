@@ -206,7 +206,7 @@ func (n Node) checkCephImages(ctx context.Context) error {
 	if !strings.HasPrefix(n.Next, boot.NewImages) || strings.HasPrefix(n.Next, boot.NewImages+"ceph/") {
 		return nil
 	}
-	images, err := n.Ceph.Images(ctx, n.Machine.Node.Name)
+	images, err := n.Ceph.ListImages(ctx, n.Machine.Node.Name)
 	if at := slices.IndexFunc(images, func(image string) bool { return strings.HasPrefix(image, "localhost") }); at >= 0 {
 		return lifecycle.Precondition.Errorf("Ceph uses the local image %.200s, which the rebuilt node would lack; move the "+
 			"images to Nexus with ceph-upgrade-tool.py and redeploy_monitoring_stack_to_nexus.sh of docs-csm", images[at])

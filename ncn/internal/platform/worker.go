@@ -130,16 +130,16 @@ func (n Node) BeforeOutageSteps() (steps []lifecycle.Step) {
 			ID: "worker-prechecks", Effect: lifecycle.Idempotent, Timeout: n.Machine.Timeouts.ForServices(),
 			Summary: "run prechecks_for_worker_reboots on " + name,
 			Help:    "Repair what the script names. It belongs to the product USS or COS.",
-			Do:      func(ctx context.Context) error { return n.Machine.Change(ctx, "ncn.worker-prechecks") },
+			Do:      func(ctx context.Context) error { return n.Machine.RunScript(ctx, "ncn.worker-prechecks") },
 		})
 	}
 	if n.Facts.ImageCleanup {
 		steps = append(steps, lifecycle.Step{
 			ID: "image-cleanup", Effect: lifecycle.Idempotent,
-			Summary: "remove unused images from the boot partition of " + name,
-			Help:    "Run /srv/cray/scripts/metal/cleanup-live-images.sh on the node.",
-			Before:  n.Machine.CheckSameBoot,
-			Do:      func(ctx context.Context) error { return n.Machine.Change(ctx, "ncn.image-cleanup") },
+			Summary:      "remove unused images from the boot partition of " + name,
+			Help:         "Run /srv/cray/scripts/metal/cleanup-live-images.sh on the node.",
+			Precondition: n.Machine.CheckSameBoot,
+			Do:           func(ctx context.Context) error { return n.Machine.RunScript(ctx, "ncn.image-cleanup") },
 		})
 	}
 	return steps
@@ -188,7 +188,7 @@ func (n Node) waitStep(id, what string, timeout time.Duration, cond func(context
 		ID: id, Effect: lifecycle.Read, Timeout: timeout + time.Minute, Summary: "wait for " + what,
 		Help: "Check the service that the reason names on the workers.",
 		Do: func(ctx context.Context) error {
-			return lifecycle.Wait(ctx, what, 2*n.Machine.Interval(), timeout, cond)
+			return lifecycle.Wait(ctx, what, 2*n.Machine.PollInterval(), timeout, cond)
 		},
 	}
 }

@@ -58,8 +58,10 @@ func WasBegun(ctx context.Context) bool {
 	return e.Begun
 }
 
-// Tried reports whether a step of this run has any record.
-func Tried(ctx context.Context, id string) bool { return lifecycle.LastRecord(ctx, id).Type != "" }
+// WasAttempted reports whether a step of this run has any record.
+func WasAttempted(ctx context.Context, id string) bool {
+	return lifecycle.LastRecord(ctx, id).Type != ""
+}
 
 // Succeeded reports whether a step of this run is done.
 func Succeeded(ctx context.Context, step string) bool {
