@@ -20,7 +20,7 @@ func Cancel(ctx context.Context, id string, planner Planner, because string, opt
 	c := NewConfig(opts...)
 	status, err := StatusOf(ctx, c.Journal, id)
 	if err != nil {
-		return Wrap(err, op, "")
+		return WrapOp(err, op)
 	}
 	if status.State != StateOpen {
 		return Errorf(Precondition, op, status.Target, "run %s has ended %s", id, status.State)

@@ -30,14 +30,14 @@ type Command struct {
 // Check returns an [Invalid] error for a command that no runner may send.
 func (c Command) Check() error {
 	if c.Name == "" || c.Script == "" {
-		return Errorf(Invalid, "lifecycle.Command", "", "a command needs a name and a script")
+		return OpErrorf(Invalid, "lifecycle.Command", "a command needs a name and a script")
 	}
 	if c.AcceptUnknownHost && (len(c.Args) > 0 || c.Stdin != nil || len(c.HostKeys) > 0) {
-		return Errorf(Invalid, "lifecycle.Command", "", "%s: AcceptUnknownHost excludes Args, Stdin and HostKeys", c.Name)
+		return OpErrorf(Invalid, "lifecycle.Command", "%s: AcceptUnknownHost excludes Args, Stdin and HostKeys", c.Name)
 	}
 	for i, arg := range c.Args {
 		if strings.ContainsAny(arg, "\n\x00") {
-			return Errorf(Invalid, "lifecycle.Command", "", "%s: argument %d contains a newline or NUL", c.Name, i+1)
+			return OpErrorf(Invalid, "lifecycle.Command", "%s: argument %d contains a newline or NUL", c.Name, i+1)
 		}
 	}
 	return nil

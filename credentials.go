@@ -20,7 +20,7 @@ type StaticCredentials map[string]Credential
 func (c StaticCredentials) Credential(_ context.Context, name string) (Credential, error) {
 	found, ok := c[name]
 	if !ok {
-		return found, Errorf(NotFound, "lifecycle.StaticCredentials", "", "there is no credential %q: add it", name)
+		return found, OpErrorf(NotFound, "lifecycle.StaticCredentials", "there is no credential %q: add it", name)
 	}
 	return found, nil
 }

@@ -108,6 +108,17 @@ func Errorf(kind Kind, op, host, format string, args ...any) error {
 	return &Error{Op: op, Host: host, Kind: kind, Err: fmt.Errorf(format, args...)}
 }
 
+// OpErrorf is [Errorf] for an error that is about no host.
+func OpErrorf(kind Kind, op, format string, args ...any) error {
+	return &Error{Op: op, Kind: kind, Err: fmt.Errorf(format, args...)}
+}
+
+// WrapOp is [Wrap] for an error that is about no host.
+func WrapOp(err error, op string) error { return Wrap(err, op, "") }
+
+// WrapHost is [Wrap] for a function whose caller adds the operation.
+func WrapHost(err error, host string) error { return Wrap(err, "", host) }
+
 // Wrap returns err as an [Error] of op on host that keeps err's kind, and nil for nil.
 func Wrap(err error, op, host string) error {
 	if err == nil {

@@ -59,7 +59,7 @@ type Lease struct {
 type Request struct {
 	Action string    `json:"action"` // for example [ActionCancel]
 	Actor  string    `json:"actor"`
-	Reason string    `json:"because,omitempty"`
+	Reason string    `json:"reason,omitempty"`
 	Time   time.Time `json:"time"`
 }
 
@@ -88,15 +88,15 @@ type Record struct {
 	Actor   string     `json:"actor,omitempty"`   // the user or program that requested the run
 	Request string     `json:"request,omitempty"` // the caller's request ID
 
-	Plan        *PlanRecord `json:"plan,omitempty"`    // in plan records, and in a retry record that changes a rollout
-	Step        string      `json:"step,omitempty"`    // in intent and result records
-	Outcome     Outcome     `json:"outcome,omitempty"` // in result records
-	State       State       `json:"state,omitempty"`   // in end records, and in the result of a rollout's failed host
-	Kind        Kind        `json:"kind,omitempty"`    // the kind of the error, if any
-	Message     string      `json:"message,omitempty"` // an error text, an operator's reason, or the step's message
-	OldRequests int         `json:"asked,omitempty"`   // in retry records: the number of earlier requests, which are ignored
-	HostRev     int64       `json:"hostRev,omitempty"` // in a rollout's intents: the last Rev of the host's run so far
-	HostRun     string      `json:"hostRun,omitempty"` // in a rollout's intents: the ID of the host's run, unless it is the first
+	Plan        *PlanRecord `json:"plan,omitempty"`        // in plan records, and in a retry record that changes a rollout
+	Step        string      `json:"step,omitempty"`        // in intent and result records
+	Outcome     Outcome     `json:"outcome,omitempty"`     // in result records
+	State       State       `json:"state,omitempty"`       // in end records, and in the result of a rollout's failed host
+	Kind        Kind        `json:"kind,omitempty"`        // the kind of the error, if any
+	Message     string      `json:"message,omitempty"`     // an error text, an operator's reason, or the step's message
+	OldRequests int         `json:"oldRequests,omitempty"` // in retry records: the number of earlier requests, which are ignored
+	HostRev     int64       `json:"hostRev,omitempty"`     // in a rollout's intents: the last Rev of the host's run so far
+	HostRun     string      `json:"hostRun,omitempty"`     // in a rollout's intents: the ID of the host's run, unless it is the first
 }
 
 // PlanRecord is the stored form of a [Plan].

@@ -60,7 +60,7 @@ func CheckName(name string) error {
 	if len(name) <= 253 && nodeNamePattern.MatchString(name) {
 		return nil
 	}
-	return Errorf(Invalid, "lifecycle.CheckName", "", "%q is not a node name: want an RFC 1123 name such as ncn-w001", name)
+	return OpErrorf(Invalid, "lifecycle.CheckName", "%q is not a node name: want an RFC 1123 name such as ncn-w001", name)
 }
 
 // Outage describes a host that is out of service.

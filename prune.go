@@ -19,21 +19,21 @@ func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, 
 	const op = "lifecycle.Prune"
 	heads, err := j.Find(ctx, Query{})
 	if err != nil {
-		return nil, Wrap(err, op, "")
+		return nil, WrapOp(err, op)
 	}
 	for _, h := range selectExpired(heads, before) {
 		switch err := j.Remove(ctx, h); {
 		case err == nil:
 			removed = append(removed, h.Run)
 		case !errors.Is(err, Conflict) && !errors.Is(err, NotFound): // continued or removed meanwhile
-			return removed, Wrap(err, op, "")
+			return removed, WrapOp(err, op)
 		}
 	}
 	var damage error
 	for _, h := range heads {
 		damage = cmp.Or(damage, h.Err)
 	}
-	return removed, Wrap(damage, op, "")
+	return removed, WrapOp(damage, op)
 }
 
 // selectExpired returns the runs that ended before the given time and are no longer needed.

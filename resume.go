@@ -27,15 +27,15 @@ func Retry(ctx context.Context, id string, planner Planner, opts ...Option) erro
 func continueRun(ctx context.Context, op, id string, planner Planner, again bool, opts []Option) error {
 	c := NewConfig(opts...)
 	if planner == nil {
-		return Errorf(Invalid, op, "", "the planner is nil")
+		return OpErrorf(Invalid, op, "the planner is nil")
 	}
 	records, err := c.Journal.Records(ctx, id)
 	if err != nil {
-		return Wrap(err, op, "")
+		return WrapOp(err, op)
 	}
 	was := records[0].Plan
 	if records[0].Type != RecordPlan || was == nil {
-		return Errorf(Internal, op, "", "the first record of run %s is not a plan: repair or remove the run", id)
+		return OpErrorf(Internal, op, "the first record of run %s is not a plan: repair or remove the run", id)
 	}
 	if err := checkCanContinue(records, again); err != nil {
 		return Wrap(err, op, was.Target)
@@ -100,7 +100,7 @@ func checkNotSuperseded(ctx context.Context, j Journal, target string, last Reco
 		}
 		changed := func(r Record) bool { return r.Type == RecordIntent && r.Epoch > last.Epoch }
 		if h.Run != last.Run && slices.ContainsFunc(records, changed) {
-			return Errorf(Precondition, "", "", "run %s has changed %s since: make a new plan", h.Run, target)
+			return Precondition.Errorf("run %s has changed %s since: make a new plan", h.Run, target)
 		}
 	}
 	return nil
@@ -111,11 +111,11 @@ func checkCanContinue(records []Record, again bool) error {
 	ended := last.Type == RecordEnd
 	switch {
 	case ended && !again:
-		return Errorf(Precondition, "", "", "run %s has ended %s: make a new plan", last.Run, last.State)
+		return Precondition.Errorf("run %s has ended %s: make a new plan", last.Run, last.State)
 	case ended && last.State == StateDone:
-		return Errorf(Precondition, "", "", "run %s is done: there is nothing to retry", last.Run)
+		return Precondition.Errorf("run %s is done: there is nothing to retry", last.Run)
 	case !ended && again:
-		return Errorf(Precondition, "", "", "run %s has not ended: resume it", last.Run)
+		return Precondition.Errorf("run %s has not ended: resume it", last.Run)
 	}
 	return nil
 }
@@ -171,18 +171,18 @@ func checkSameSteps(was, is *PlanRecord) error {
 				y = b[i]
 			}
 			if x.ID == y.ID && !bytes.Equal(x.Args, y.Args) {
-				return Errorf(Conflict, "lifecycle.Resume", "", "%s %d of the run, %q, has the arguments %s, the planner makes it with %s: resume with the "+
+				return OpErrorf(Conflict, "lifecycle.Resume", "%s %d of the run, %q, has the arguments %s, the planner makes it with %s: resume with the "+
 					"program and options that began the run", where, i+1, x.ID, x.Args, y.Args)
 			}
 			if x.ID != y.ID || x.Effect != y.Effect {
-				return Errorf(Conflict, "lifecycle.Resume", "", "%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
+				return OpErrorf(Conflict, "lifecycle.Resume", "%s %d of the run is %q (%s), the planner makes %q (%s): resume with the "+
 					"program and options that began the run", where, i+1, x.ID, x.Effect, y.ID, y.Effect)
 			}
 		}
 		return nil
 	}
 	if was.Kind != is.Kind {
-		return Errorf(Conflict, "lifecycle.Resume", "", "the run is a %s, the planner makes a %s", was.Kind, is.Kind)
+		return OpErrorf(Conflict, "lifecycle.Resume", "the run is a %s, the planner makes a %s", was.Kind, is.Kind)
 	}
 	if err := differ("step", was.Steps, is.Steps); err != nil {
 		return err

@@ -184,11 +184,11 @@ func (d *driver) runSteps(ctx context.Context) error {
 // checkSafePoint returns an error if the run must stop or end here.
 func (d *driver) checkSafePoint(ctx context.Context) error {
 	if ctx.Err() != nil {
-		return stopError{Errorf(Canceled, "lifecycle.Run", "", "interrupted: %w", ctx.Err())}
+		return stopError{OpErrorf(Canceled, "lifecycle.Run", "interrupted: %w", ctx.Err())}
 	}
 	select {
 	case <-d.Stop:
-		return stopError{Errorf(Canceled, "lifecycle.Run", "", "asked to stop")}
+		return stopError{OpErrorf(Canceled, "lifecycle.Run", "asked to stop")}
 	default:
 	}
 	if err := d.observers.Err(); err != nil {
@@ -203,7 +203,7 @@ func (d *driver) checkSafePoint(ctx context.Context) error {
 	}
 	for _, r := range asked[min(d.oldRequests, len(asked)):] {
 		if r.Action == ActionCancel {
-			return Errorf(Canceled, "lifecycle.Run", "", "canceled by %s: %s", r.Actor, r.Reason)
+			return OpErrorf(Canceled, "lifecycle.Run", "canceled by %s: %s", r.Actor, r.Reason)
 		}
 	}
 	return nil
@@ -228,10 +228,10 @@ func (d *driver) runStep(ctx context.Context, s Step) error {
 		return err
 	}
 	if err != nil && ctx.Err() != nil {
-		return stopError{Errorf(Canceled, "lifecycle.Step", "", "interrupted in step %s: %w", s.ID, err)}
+		return stopError{OpErrorf(Canceled, "lifecycle.Step", "interrupted in step %s: %w", s.ID, err)}
 	}
 	if err != nil && (d.journalUnreachable.Load() || errors.As(err, new(*JournalOutageError))) {
-		return stopError{Errorf(Unavailable, "lifecycle.Step", "", "the journal did not answer in step %s: %w", s.ID, err)}
+		return stopError{OpErrorf(Unavailable, "lifecycle.Step", "the journal did not answer in step %s: %w", s.ID, err)}
 	}
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: outcome, Message: d.stepMessage.Load().(string)}
 	if err != nil {
@@ -263,7 +263,7 @@ const maxEffectChecks = 10
 func (d *driver) settleInterruptedStep(ctx context.Context, s Step, cause error) error {
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFailed, Kind: Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled"}
-	looked, done := Errorf(Unknown, "lifecycle.Step", "", "no check can tell whether step %s took effect: look at the target", s.ID), false
+	looked, done := OpErrorf(Unknown, "lifecycle.Step", "no check can tell whether step %s took effect: look at the target", s.ID), false
 	if s.Done != nil {
 		within, cancel := d.stepContextWithTimeout(ctx, s)
 		looked = guard.Call("the step", func() (err error) {
@@ -325,7 +325,7 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 		done, err := d.retryCheck(ctx, s, s.Done)
 		if err != nil {
 			if begun && s.Effect == OneShot {
-				return "", Errorf(Unknown, "lifecycle.Step", "", "step %s had begun, and the check whether it took effect failed: %w", s.ID, err)
+				return "", OpErrorf(Unknown, "lifecycle.Step", "step %s had begun, and the check whether it took effect failed: %w", s.ID, err)
 			}
 			return "", err
 		}
@@ -333,7 +333,7 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 			return OutcomeFound, nil
 		}
 	case begun && s.Effect == OneShot:
-		return "", Errorf(Unknown, "lifecycle.Step", "", "step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
+		return "", OpErrorf(Unknown, "lifecycle.Step", "step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
 	}
 	if s.Precondition != nil {
 		if _, err := d.retryCheck(ctx, s, func(ctx context.Context) (bool, error) { return true, s.Precondition(ctx) }); err != nil {
@@ -365,7 +365,7 @@ func (d *driver) resolveFailedStep(parent context.Context, s Step, err error) (O
 	}
 	if s.Done == nil {
 		if s.Effect == OneShot {
-			return "", Errorf(Unknown, "lifecycle.Step", "", "no check can tell whether step %s took effect: look at the target: %w", s.ID, err)
+			return "", OpErrorf(Unknown, "lifecycle.Step", "no check can tell whether step %s took effect: look at the target: %w", s.ID, err)
 		}
 		return "", err
 	}
@@ -374,11 +374,11 @@ func (d *driver) resolveFailedStep(parent context.Context, s Step, err error) (O
 	done, looked := d.retryCheck(ctx, s, s.Done)
 	switch {
 	case looked != nil && s.Effect == OneShot:
-		return "", Errorf(Unknown, "lifecycle.Step", "", "%w; and the check whether it took effect failed: %w", err, looked)
+		return "", OpErrorf(Unknown, "lifecycle.Step", "%w; and the check whether it took effect failed: %w", err, looked)
 	case looked == nil && done:
 		return OutcomeDone, nil
 	case looked == nil && KindOf(err) == Unknown: // the check has answered: no longer unknown
-		return "", Errorf(Unavailable, "lifecycle.Step", "", "step %s did not take effect: %w", s.ID, err)
+		return "", OpErrorf(Unavailable, "lifecycle.Step", "step %s did not take effect: %w", s.ID, err)
 	}
 	return "", err
 }
@@ -530,7 +530,7 @@ func (d *driver) emitEvent(e Event) {
 func (p *Plan) validate(op string) error {
 	switch {
 	case p == nil:
-		return Errorf(Invalid, op, "", "the plan is nil")
+		return OpErrorf(Invalid, op, "the plan is nil")
 	case p.ID == "" || p.Kind == "" || p.Target == "":
 		return Errorf(Invalid, op, p.Target, "a plan needs an ID, a kind and a target")
 	case len(p.Steps) == 0:

@@ -263,7 +263,7 @@ func TestCancelWhileAnotherRunHolds(t *testing.T) {
 		s, j := newScriptedPlan(), journal.NewMemory()
 		runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })
 		in := &faultyJournal{Journal: j, acquire: func(string, string) error {
-			return lifecycle.Errorf(lifecycle.Conflict, "test", "", "%w", &lifecycle.LockedError{Resource: "node", Run: holder, Owner: "other"})
+			return lifecycle.OpErrorf(lifecycle.Conflict, "test", "%w", &lifecycle.LockedError{Resource: "node", Run: holder, Owner: "other"})
 		}}
 		err := lifecycle.Cancel(t.Context(), "run-1", newTestPlanner(s), "no more", lifecycle.WithJournal(in))
 		require.Equal(t, kind, lifecycle.KindOf(err), "%v", err)

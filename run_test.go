@@ -69,7 +69,7 @@ func expectedCalls(ids ...string) []string {
 }
 
 func newTestError(kind lifecycle.Kind) error {
-	return lifecycle.Errorf(kind, "test", "", "%s here", kind)
+	return lifecycle.OpErrorf(kind, "test", "%s here", kind)
 }
 
 func TestRunStates(t *testing.T) {

@@ -23,7 +23,7 @@ func TestErrorUnwrapsToCauseAndKind(t *testing.T) {
 	var e *lifecycle.Error
 	require.ErrorAs(t, err, &e)
 	require.Equal(t, "ncn-w001: missing: EOF", e.Error())
-	require.NoError(t, lifecycle.Wrap(nil, "op", ""))
+	require.NoError(t, lifecycle.WrapOp(nil, "op"))
 }
 
 func TestKindOf(t *testing.T) {
@@ -33,7 +33,7 @@ func TestKindOf(t *testing.T) {
 		lifecycle.Canceled:     context.Canceled,
 		lifecycle.Timeout:      fmt.Errorf("x: %w", context.DeadlineExceeded),
 		lifecycle.Internal:     io.EOF,
-		lifecycle.Precondition: lifecycle.Wrap(lifecycle.Errorf(lifecycle.Precondition, "a", "", "b"), "c", "d"),
+		lifecycle.Precondition: lifecycle.Wrap(lifecycle.OpErrorf(lifecycle.Precondition, "a", "b"), "c", "d"),
 	} {
 		require.Equal(t, want, lifecycle.KindOf(err))
 	}

@@ -42,11 +42,11 @@ const (
 // All functions of this package make the same checks: [Create] before an archive is stored, and [Verify], [Restore] and [Extract] before any file is passed on.
 func Check(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
 	if r == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "backup.Check", "", "the reader is nil")
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "backup.Check", "the reader is nil")
 	}
 	j := newTarValidator(newOptions(opts), io.Discard)
 	if err := j.validateTar(&storeReader{ctx: ctx, r: r}); err != nil {
-		return nil, lifecycle.Wrap(err, "backup.Check", "")
+		return nil, lifecycle.WrapOp(err, "backup.Check")
 	}
 	return j.entries, nil
 }

@@ -22,7 +22,7 @@ func CheckStore(ctx context.Context, store Store) error {
 	if err == nil {
 		err = errors.Join(compareObject(ctx, store, key, text), store.Delete(ctx, key))
 	}
-	return lifecycle.Wrap(err, "backup.CheckStore", "")
+	return lifecycle.WrapOp(err, "backup.CheckStore")
 }
 
 func compareObject(ctx context.Context, store Store, key, want string) error {
@@ -33,7 +33,7 @@ func compareObject(ctx context.Context, store Store, key, want string) error {
 	defer body.Close()
 	got, err := io.ReadAll(io.LimitReader(body, int64(len(want))+1))
 	if err == nil && string(got) != want {
-		err = lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store changed an object: do not use this store")
+		err = lifecycle.Unavailable.Errorf("the store changed an object: do not use this store")
 	}
 	return err
 }

@@ -57,8 +57,7 @@ func createBackup(ctx context.Context, store Store, prefix string, info Info,
 		return Manifest{}, err
 	}
 	if write == nil || at.host != info.Host || at.run != info.Run || !utf8.ValidString(info.XName) {
-		return Manifest{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"write is nil, or Info does not have the host and run of the prefix %s: correct the call", prefix)
+		return Manifest{}, lifecycle.Invalid.Errorf("write is nil, or Info does not have the host and run of the prefix %s: correct the call", prefix)
 	}
 	if len(info.Meta) > 0 && !json.Valid(info.Meta) {
 		return Manifest{}, lifecycle.Invalid.Errorf("Info.Meta is not JSON")
@@ -86,21 +85,18 @@ func findExistingBackup(ctx context.Context, store Store, prefix string, at pars
 	case errors.Is(err, lifecycle.NotFound):
 		return Manifest{}, false, nil
 	case lifecycle.KindOf(err) == lifecycle.Precondition:
-		return Manifest{}, false, lifecycle.Errorf(lifecycle.Conflict, "", "",
-			"%s already contains something else: %w; or check it, and remove it with backup.Remove", prefix, err)
+		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains something else: %w; or check it, and remove it with backup.Remove", prefix, err)
 	case err != nil:
 		return Manifest{}, false, err
 	case m.XName != info.XName:
-		return Manifest{}, false, lifecycle.Errorf(lifecycle.Conflict, "", "",
-			"%s already contains a backup of machine %q, not of %q: find out which machine %s is", prefix, m.XName, info.XName, info.Host)
+		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains a backup of machine %q, not of %q: find out which machine %s is", prefix, m.XName, info.XName, info.Host)
 	}
 	if _, seals := store.(Sealer); seals && m.Sealed == nil {
-		return Manifest{}, false, lifecycle.Errorf(lifecycle.Conflict, "", "",
-			"%s already contains this backup, unencrypted: remove it with backup.Remove", prefix)
+		return Manifest{}, false, lifecycle.Conflict.Errorf("%s already contains this backup, unencrypted: remove it with backup.Remove", prefix)
 	}
 	whole, err := objectExists(ctx, store, prefix+"/"+m.archiveName())
 	if err == nil && !whole {
-		err = lifecycle.Errorf(lifecycle.Conflict, "", "", "%s already contains a backup whose archive is missing: remove it with backup.Remove", prefix)
+		err = lifecycle.Conflict.Errorf("%s already contains a backup whose archive is missing: remove it with backup.Remove", prefix)
 	}
 	return m, whole, err
 }

@@ -23,7 +23,7 @@ import (
 func Extract(ctx context.Context, store Store, prefix, dir string, opts ...Option) ([]Entry, error) {
 	at, err := checkStoreAndPrefix(store, prefix)
 	if err == nil && dir == "" {
-		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "the target directory is not set: pass its path")
+		err = lifecycle.Invalid.Errorf("the target directory is not set: pass its path")
 	}
 	if err != nil {
 		return nil, lifecycle.Wrap(err, "backup.Extract", at.host)
@@ -80,7 +80,7 @@ func checkPrivateEmptyDir(root *os.Root, dir string) error {
 }
 
 func newUnwritableError(err error) error {
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory cannot be written: %w", err)
+	return lifecycle.Unavailable.Errorf("the directory cannot be written: %w", err)
 }
 
 // extractor unpacks one archive. Symbolic links are created last, so that no file can be written through them.

@@ -27,7 +27,7 @@ func List(ctx context.Context, store Store, host string) ([]Summary, error) {
 func Latest(ctx context.Context, store Store, host string) (Summary, error) {
 	all, err := listBackups(ctx, store, host)
 	if err == nil && len(all) == 0 {
-		err = lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no complete backup of %s: make one", host)
+		err = lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", host)
 	}
 	if err != nil {
 		return Summary{}, lifecycle.Wrap(err, "backup.Latest", host)

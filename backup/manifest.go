@@ -100,7 +100,7 @@ type Entry struct {
 func Load(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
 	at, err := checkStoreAndPrefix(store, prefix)
 	if err != nil {
-		return Manifest{}, lifecycle.Wrap(err, "backup.Load", "")
+		return Manifest{}, lifecycle.WrapOp(err, "backup.Load")
 	}
 	m, err := loadManifest(ctx, store, prefix, at, newOptions(opts))
 	return m, lifecycle.Wrap(err, "backup.Load", at.host)

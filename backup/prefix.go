@@ -45,19 +45,18 @@ func parsePrefix(prefix string) (parsedPrefix, error) {
 			return parsedPrefix{parts[1], t, run}, nil
 		}
 	}
-	return parsedPrefix{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-		"%.200q is not the prefix of a backup: want %s/<host>/<time>-<run>, as backup.Prefix makes it", prefix, rootPrefix)
+	return parsedPrefix{}, lifecycle.Invalid.Errorf("%.200q is not the prefix of a backup: want %s/<host>/<time>-<run>, as backup.Prefix makes it", prefix, rootPrefix)
 }
 
 // checkStoreAndPrefix checks the arguments that all functions have, and parses the prefix.
 func checkStoreAndPrefix(store Store, prefix string) (parsedPrefix, error) {
 	if store == nil {
-		return parsedPrefix{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "the backup.Store is nil: set one, such as dirstore.New(…)")
+		return parsedPrefix{}, lifecycle.Invalid.Errorf("the backup.Store is nil: set one, such as dirstore.New(…)")
 	}
 	return parsePrefix(prefix)
 }
 
 // preconditionErrorf returns a Precondition error, to which the public function adds the operation.
 func preconditionErrorf(format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Precondition, "", "", format, args...)
+	return lifecycle.Precondition.Errorf(format, args...)
 }

@@ -28,7 +28,7 @@ func Restore(ctx context.Context, store Store, prefix string,
 ) (Manifest, error) {
 	at, err := checkStoreAndPrefix(store, prefix)
 	if err == nil && sink == nil {
-		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "sink is nil: give a function that unpacks the files")
+		err = lifecycle.Invalid.Errorf("sink is nil: give a function that unpacks the files")
 	}
 	if err != nil {
 		return Manifest{}, lifecycle.Wrap(err, "backup.Restore", at.host)
@@ -76,10 +76,9 @@ func restoreError(sent, sink error) error {
 	case errors.Is(sent, errReaderStopped) && sink != nil:
 		return sink
 	case errors.Is(sent, errReaderStopped):
-		return lifecycle.Errorf(lifecycle.Internal, "", "",
-			"the restore ended before all files were passed on: restore again")
+		return lifecycle.Internal.Errorf("the restore ended before all files were passed on: restore again")
 	case lifecycle.KindOf(sent) == lifecycle.Precondition:
-		return lifecycle.Errorf(lifecycle.Conflict, "", "", "the archive changed while it was restored: %w; restore again", sent)
+		return lifecycle.Conflict.Errorf("the archive changed while it was restored: %w; restore again", sent)
 	}
 	return sent
 }

@@ -84,10 +84,10 @@ func applyRetention(ctx context.Context, store Store, host string, keep Retentio
 
 func (k RetentionPolicy) validate(host string) error {
 	if k.Last < 0 || k.Within < 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the retention policy has a negative Last or Within")
+		return lifecycle.Invalid.Errorf("the retention policy has a negative Last or Within")
 	}
 	if k.Last == 0 && k.Within == 0 && !k.DropDamaged && !k.DropUnfinished {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the retention policy selects nothing: set Last, Within, DropDamaged or DropUnfinished")
+		return lifecycle.Invalid.Errorf("the retention policy selects nothing: set Last, Within, DropDamaged or DropUnfinished")
 	}
 	for _, prefix := range k.Prefixes {
 		at, err := parsePrefix(prefix)
@@ -95,7 +95,7 @@ func (k RetentionPolicy) validate(host string) error {
 			return err
 		}
 		if at.host != host {
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "the retention policy lists %s, which is not a backup of %s", prefix, host)
+			return lifecycle.Invalid.Errorf("the retention policy lists %s, which is not a backup of %s", prefix, host)
 		}
 	}
 	return nil
@@ -257,8 +257,7 @@ func checkKeptBackupsExist(ctx context.Context, store Store, host string, all []
 			return now.Prefix == f.Prefix && now.hasManifest && slices.ContainsFunc(now.archives, same)
 		}
 		if f.Condition == Good && !f.Removed && !slices.ContainsFunc(left, whole) {
-			return lifecycle.Errorf(lifecycle.Conflict, "", "",
-				"somebody else has removed %s in the meantime; nothing was removed here: try again", f.Prefix)
+			return lifecycle.Conflict.Errorf("somebody else has removed %s in the meantime; nothing was removed here: try again", f.Prefix)
 		}
 	}
 	return nil

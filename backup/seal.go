@@ -58,7 +58,7 @@ func newEncryptingWriter(ctx context.Context, store Store, w io.Writer) (io.Writ
 	}
 	out, s, err := sealer.Seal(ctx, w)
 	if err == nil && s.Algorithm == "" {
-		err = lifecycle.Errorf(lifecycle.Internal, "", "", "the Sealer returned no Algorithm; nothing was stored: repair the Sealer")
+		err = lifecycle.Internal.Errorf("the Sealer returned no Algorithm; nothing was stored: repair the Sealer")
 	}
 	return out, &s, err
 }

@@ -30,7 +30,7 @@ func (b *fakeSealerStore) Seal(_ context.Context, w io.Writer) (io.WriteCloser, 
 
 func (b *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealing) (io.Reader, error) {
 	if s.Algorithm != "box" {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "not a box")
+		return nil, lifecycle.Precondition.Errorf("not a box")
 	}
 	if b.locked != nil {
 		return nil, b.locked
@@ -40,7 +40,7 @@ func (b *fakeSealerStore) Open(_ context.Context, r io.Reader, s backup.Sealing)
 		return nil, err
 	}
 	if !bytes.HasSuffix(data, []byte("END")) {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "no end")
+		return nil, lifecycle.Precondition.Errorf("no end")
 	}
 	data = data[:len(data)-3]
 	for i := range data {
@@ -64,7 +64,7 @@ func (b *xorWriter) Close() error {
 	return err
 }
 
-var errNoKey = lifecycle.Errorf(lifecycle.NotFound, "box", "", "no key")
+var errNoKey = lifecycle.OpErrorf(lifecycle.NotFound, "box", "no key")
 
 func TestSealed(t *testing.T) {
 	data := buildTar(t, home...)
@@ -149,11 +149,11 @@ func TestSealedErrors(t *testing.T) {
 	mem := newMemoryStore()
 	mustCreate(t, &fakeSealerStore{memoryStore: mem}, buildTar(t, home...))
 	for _, kind := range []lifecycle.Kind{lifecycle.Unavailable, lifecycle.Denied, lifecycle.Invalid, lifecycle.Precondition} {
-		store := &fakeSealerStore{memoryStore: mem, locked: lifecycle.Errorf(kind, "box", "", "no")}
+		store := &fakeSealerStore{memoryStore: mem, locked: lifecycle.OpErrorf(kind, "box", "no")}
 		_, err := backup.Verify(t.Context(), store, prefix, backup.AcceptSealed())
 		requireKind(t, kind, err)
 	}
-	store := &fakeSealerStore{memoryStore: newMemoryStore(), noReader: lifecycle.Errorf(lifecycle.Invalid, "box", "", "no recipient")}
+	store := &fakeSealerStore{memoryStore: newMemoryStore(), noReader: lifecycle.OpErrorf(lifecycle.Invalid, "box", "no recipient")}
 	_, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(buildTar(t, home...)))
 	requireKind(t, lifecycle.Invalid, err)
 	require.Empty(t, store.objects)

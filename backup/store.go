@@ -43,7 +43,7 @@ func CheckKey(key string) error {
 		bad = bad || !keyPartPattern.MatchString(part)
 	}
 	if bad {
-		return lifecycle.Errorf(lifecycle.Invalid, "backup.CheckKey", "",
+		return lifecycle.OpErrorf(lifecycle.Invalid, "backup.CheckKey",
 			"%.100q is not a key: want parts of letters, digits, '.', '_', '-' between slashes, none beginning with a dot", key)
 	}
 	return nil

@@ -44,7 +44,7 @@ func newStoreReadError(key string, err error) error {
 	if kind == lifecycle.Internal {
 		kind = lifecycle.Unavailable
 	}
-	return lifecycle.Errorf(kind, "", "", "reading %s from the store: %w; try again", key, err)
+	return kind.Errorf("reading %s from the store: %w; try again", key, err)
 }
 
 // limitedReader counts the bytes read, up to a limit. err is the first error other than io.EOF.

@@ -27,7 +27,7 @@ const maxDecompressionWindow = 32 << 20
 func Verify(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
 	at, err := checkStoreAndPrefix(store, prefix)
 	if err != nil {
-		return Manifest{}, lifecycle.Wrap(err, "backup.Verify", "")
+		return Manifest{}, lifecycle.WrapOp(err, "backup.Verify")
 	}
 	m, err := verifyBackup(ctx, store, prefix, at, newOptions(opts))
 	return m, lifecycle.Wrap(err, "backup.Verify", at.host)

@@ -105,7 +105,6 @@ func (a *auditor) close(ctx context.Context) error {
 	case <-a.drained:
 		return nil
 	case <-ctx.Done():
-		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "",
-			"audit records are still queued: allow more time for Close: %w", ctx.Err())
+		return lifecycle.KindOf(ctx.Err()).Errorf("audit records are still queued: allow more time for Close: %w", ctx.Err())
 	}
 }

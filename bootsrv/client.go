@@ -30,7 +30,7 @@ func (s *Server) authorizeClient(r *http.Request) (netip.Addr, error) {
 		}
 	}
 	if s.isForbidden(client) {
-		return client, lifecycle.Errorf(lifecycle.Denied, "", "", "%s is not allowed to use this server: add its network to the allowed networks", formatClientAddr(client))
+		return client, lifecycle.Denied.Errorf("%s is not allowed to use this server: add its network to the allowed networks", formatClientAddr(client))
 	}
 	return client, nil
 }
@@ -49,8 +49,7 @@ func (s *Server) parseForwardedFor(line string) (client netip.Addr, proxy bool, 
 		}
 		client, ok := parseForwardedAddr(strings.Trim(word, " \t"))
 		if !ok {
-			return netip.Addr{}, false, lifecycle.Errorf(lifecycle.Invalid, "", "",
-				"a trusted proxy sent an X-Forwarded-For header that is not a list of IP addresses: correct the proxy")
+			return netip.Addr{}, false, lifecycle.Invalid.Errorf("a trusted proxy sent an X-Forwarded-For header that is not a list of IP addresses: correct the proxy")
 		}
 		if !containsAddr(s.cfg.Proxies, client) {
 			return client, false, nil
@@ -112,7 +111,7 @@ func (s *Server) resolveBaseURL(r *request) (string, error) {
 		return s.baseURL, nil
 	}
 	if !isPlainHost(r.Host) {
-		return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the Host header must be a plain name or address with or without a port")
+		return "", lifecycle.Invalid.Errorf("the Host header must be a plain name or address with or without a port")
 	}
 	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" && containsAddr(s.cfg.Proxies, peerAddr(r.Request)) {
 		return "https://" + r.Host, nil
@@ -143,7 +142,7 @@ func bootToken(r *request) string {
 // identifyNode returns the requesting node; see [clientIdentity.identifyNode].
 func (s *Server) identifyNode(ctx context.Context, r *request) (*Node, error) {
 	if s.cfg.Nodes == nil {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "this server has no list of nodes")
+		return nil, lifecycle.NotFound.Errorf("this server has no list of nodes")
 	}
 	return clientIdentity{nodes: s.cfg.Nodes, trustHeaders: s.cfg.TrustHeaders}.identifyNode(ctx, r.from, r.Header)
 }
@@ -178,10 +177,9 @@ func (e clientIdentity) identifyNode(ctx context.Context, from netip.Addr, h htt
 	case named != nil && e.trustHeaders:
 		return named, nil
 	case named != nil:
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "",
-			"no node has the address %s; identity headers are used only with TrustHeaders", addr)
+		return nil, lifecycle.NotFound.Errorf("no node has the address %s; identity headers are used only with TrustHeaders", addr)
 	}
-	return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "no node has the address %s: add it to the list of nodes", addr)
+	return nil, lifecycle.NotFound.Errorf("no node has the address %s: add it to the list of nodes", addr)
 }
 
 // findOptional calls Find, and returns nil without an error for NotFound.
@@ -203,12 +201,10 @@ func (e clientIdentity) nodeFromHeaders(ctx context.Context, h http.Header, byAd
 		case n == nil || err != nil:
 			return err
 		case byAddr != nil && byAddr.Name != n.Name:
-			return lifecycle.Errorf(lifecycle.Denied, "", "",
-				"the client has the address of %s, but its %s header names %s: correct the list of nodes, or investigate the client",
+			return lifecycle.Denied.Errorf("the client has the address of %s, but its %s header names %s: correct the list of nodes, or investigate the client",
 				byAddr.Name, header, n.Name)
 		case named != nil && named.Name != n.Name:
-			return lifecycle.Errorf(lifecycle.Denied, "", "",
-				"one header of the request names %s, but its %s header names %s: correct the list of nodes, or investigate the client",
+			return lifecycle.Denied.Errorf("one header of the request names %s, but its %s header names %s: correct the list of nodes, or investigate the client",
 				named.Name, header, n.Name)
 		}
 		named = n

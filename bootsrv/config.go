@@ -145,18 +145,18 @@ func (c Config) Check() error {
 	if c.BaseURL != "" {
 		u, err := url.Parse(c.BaseURL)
 		if err != nil || u.Scheme != "http" && u.Scheme != "https" || !isPlainHost(u.Host) || u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.BaseURL must be of the form https://host[:port][/prefix]: correct it")
+			return lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.BaseURL must be of the form https://host[:port][/prefix]: correct it")
 		}
 	}
 	for _, name := range c.Packages {
 		if !packageName.MatchString(name) {
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Packages has the invalid package name %q: correct it", name)
+			return lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Packages has the invalid package name %q: correct it", name)
 		}
 	}
 	l := c.Limits
 	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter), int64(l.WriteTimeout), l.RenderBytes, l.CacheBytes,
 		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout), int64(l.AuditQueue), int64(l.PasswordRate), int64(l.PasswordAll)) < 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "a field of Config.Limits is negative: set a positive limit, or 0 for the default")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "a field of Config.Limits is negative: set a positive limit, or 0 for the default")
 	}
 	return nil
 }

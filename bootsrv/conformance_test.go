@@ -453,7 +453,7 @@ func TestConformanceBroken(t *testing.T) {
 // failingContent simulates an unreachable file server.
 type failingContent struct{}
 
-var errAway = lifecycle.Errorf(lifecycle.Denied, "open", "", "nfs7:/export: stale file handle")
+var errAway = lifecycle.OpErrorf(lifecycle.Denied, "open", "nfs7:/export: stale file handle")
 
 func (failingContent) Open(context.Context, string) (*bootsrv.File, error) { return nil, errAway }
 
@@ -470,7 +470,7 @@ func TestConformanceGate(t *testing.T) {
 		if open && node != nil && node.Name == "n1" && got == token {
 			return "", nil
 		}
-		return "", lifecycle.Errorf(lifecycle.Denied, "", "", "outside its boot window")
+		return "", lifecycle.Denied.Errorf("outside its boot window")
 	})
 	cfg.Audit = func(f bootsrv.FetchRecord) { audit = append(audit, f) }
 	s := bootsrv.New(cfg)

@@ -47,7 +47,7 @@ func NewDir(path string) *Dir { return &Dir{Path: path} }
 func (d *Dir) Open(ctx context.Context, name string) (*File, error) {
 	f, err := d.openFile(ctx, name)
 	if err != nil {
-		return nil, lifecycle.Wrap(d.classifyError(name, err), "bootsrv.Dir.Open", "")
+		return nil, lifecycle.WrapOp(d.classifyError(name, err), "bootsrv.Dir.Open")
 	}
 	return f, nil
 }
@@ -88,14 +88,14 @@ func isServableName(name string) bool {
 
 func (d *Dir) openRoot(ctx context.Context) (*os.Root, error) {
 	if d.Path == "" {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "bootsrv.Dir.Path is empty: name a directory")
+		return nil, lifecycle.Invalid.Errorf("bootsrv.Dir.Path is empty: name a directory")
 	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	root, err := os.OpenRoot(d.Path)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) { // not NotFound: the file may exist
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s does not exist: mount or create it: %w", d.Path, err)
+		return nil, lifecycle.Unavailable.Errorf("the directory %s does not exist: mount or create it: %w", d.Path, err)
 	}
 	return root, err
 }
@@ -116,7 +116,7 @@ func (d *Dir) checkServable(root *os.Root, name string, info fs.FileInfo) error 
 		}
 	}
 	if links > 1 {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has other hard links, which may be outside the directory: copy the file, or set bootsrv.Dir.HardLinks", name)
+		return lifecycle.NotFound.Errorf("%s has other hard links, which may be outside the directory: copy the file, or set bootsrv.Dir.HardLinks", name)
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (d *Dir) List(ctx context.Context, dir string) ([]string, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "bootsrv.Dir.List", "")
+		return nil, lifecycle.WrapOp(err, "bootsrv.Dir.List")
 	}
 	return names, nil
 }
@@ -187,31 +187,30 @@ func (d *Dir) classifyError(name string, err error) error {
 	case err == nil || errors.As(err, &known) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "",
-			"the server's user has no permission for %s in %s: change its owner or mode: %w", name, d.Path, err)
+		return lifecycle.Unavailable.Errorf("the server's user has no permission for %s in %s: change its owner or mode: %w", name, d.Path, err)
 	case errors.Is(err, syscall.ENOSPC):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no space left in %s: free some disk space: %w", d.Path, err)
+		return lifecycle.Unavailable.Errorf("no space left in %s: free some disk space: %w", d.Path, err)
 	case strings.HasSuffix(err.Error(), "path escapes from parent"): // package os does not export this error
 		return fileNotFoundError(name)
 	case !errors.As(err, &errno):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "cannot access the directory %s: %w", d.Path, err)
+		return lifecycle.Unavailable.Errorf("cannot access the directory %s: %w", d.Path, err)
 	}
 	switch errno {
 	case syscall.ENOENT, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL, syscall.ENXIO:
 		return fileNotFoundError(name)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "cannot access the directory %s: check its disk: %w", d.Path, err)
+	return lifecycle.Unavailable.Errorf("cannot access the directory %s: check its disk: %w", d.Path, err)
 }
 
 func fileNotFoundError(name string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %s", name)
+	return lifecycle.NotFound.Errorf("there is no file %s", name)
 }
 
 // Store stores the output of write under name, readable for everybody. Store writes a temporary file, syncs the file, and links
 // it to name. If name exists already, Store leaves the existing file, and returns no error. If name exists from the start, Store
 // does not call write. The returned error wraps that of write. The file system must support hard links.
 func (d *Dir) Store(ctx context.Context, name string, write func(io.Writer) error) error {
-	return lifecycle.Wrap(d.classifyError(name, d.storeFile(ctx, name, write)), "bootsrv.Dir.Store", "")
+	return lifecycle.WrapOp(d.classifyError(name, d.storeFile(ctx, name, write)), "bootsrv.Dir.Store")
 }
 
 func (d *Dir) storeFile(ctx context.Context, name string, write func(io.Writer) error) error {

@@ -57,7 +57,7 @@ func (s *Server) openPackage(ctx context.Context, typ, arch, name string) (strin
 func packageDir(typ string) string { return "clientpkgs/" + typ + "/" }
 
 func packageNotFoundError(typ, arch, name string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no %s package %s for %s: put it into clientpkgs/%s", typ, name, arch, typ)
+	return lifecycle.NotFound.Errorf("there is no %s package %s for %s: put it into clientpkgs/%s", typ, name, arch, typ)
 }
 
 // findPackage returns the file name of a package in the listing of its directory.

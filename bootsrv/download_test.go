@@ -150,7 +150,7 @@ func (m *memContent) Open(_ context.Context, name string) (*bootsrv.File, error)
 	defer m.mu.Unlock()
 	text, ok := m.files[name]
 	if !ok {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %s", name)
+		return nil, lifecycle.NotFound.Errorf("there is no file %s", name)
 	}
 	return &bootsrv.File{Body: nopCloser{strings.NewReader(text)}, Size: int64(len(text)), Version: "v" + text}, nil
 }
@@ -187,7 +187,7 @@ func (m *memContent) Store(_ context.Context, name string, write func(io.Writer)
 // A failed conversion is not repeated for each request, but is retried after a delay.
 func TestDownloadConversionFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &fakeConverter{err: lifecycle.Errorf(lifecycle.Invalid, "", "", "a hostile rpm")}
+		c := &fakeConverter{err: lifecycle.Invalid.Errorf("a hostile rpm")}
 		s := bootsrv.New(bootsrv.Config{Content: &memContent{files: map[string]string{"clientpkgs/rpm/tool-1.0-1.x86_64.rpm": "rpm"}}, Converter: c})
 		defer func() { require.NoError(t, s.Close(t.Context())) }()
 		for range 10 {
@@ -311,7 +311,7 @@ func (e errContent) List(context.Context, string) ([]string, error) { return nil
 
 // After a disk error, the node is told to retry.
 func TestContentFails(t *testing.T) {
-	for _, err := range []error{errors.New("disk"), lifecycle.Errorf(lifecycle.Invalid, "", "", "config"), lifecycle.Errorf(lifecycle.Denied, "", "", "bucket")} {
+	for _, err := range []error{errors.New("disk"), lifecycle.Invalid.Errorf("config"), lifecycle.Denied.Errorf("bucket")} {
 		s := newTestServer(t, bootsrv.Config{Content: errContent{err}})
 		for _, path := range []string{"/install/client/download/tool", "/install/repo", "/install/head/cw-install"} {
 			require.Equal(t, 503, sendRequest(t, s, "GET", "http://head"+path, "").Code, "%s: %v", path, err)

@@ -35,25 +35,25 @@ const dialTimeout = 10 * time.Second
 // Check returns nil if Hosts allows a host. Errors: Denied when Hosts does not have the host; Invalid when host, or an entry of
 // Hosts, is not a host name or address. Addresses in octal, in hexadecimal or as a single number are Invalid.
 func (e Egress) Check(host string) error {
-	return lifecycle.Wrap(e.checkHost(host), "bootsrv.Egress.Check", "")
+	return lifecycle.WrapOp(e.checkHost(host), "bootsrv.Egress.Check")
 }
 
 func (e Egress) checkHost(host string) error {
 	name, ok := canonicalHost(host)
 	if !ok {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not a host name or an IP address in standard notation", host)
+		return lifecycle.Invalid.Errorf("%.100q is not a host name or an IP address in standard notation", host)
 	}
 	for _, entry := range e.Hosts {
 		suffix, below := strings.CutPrefix(entry, ".")
 		allowed, ok := canonicalHost(suffix)
 		switch {
 		case !ok:
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "Egress.Hosts has %.100q: want a host, an address, or .example.com", entry)
+			return lifecycle.Invalid.Errorf("Egress.Hosts has %.100q: want a host, an address, or .example.com", entry)
 		case !below && name == allowed, below && strings.HasSuffix(name, "."+allowed):
 			return nil
 		}
 	}
-	return lifecycle.Errorf(lifecycle.Denied, "", "", "the host %.100q is not allowed: add it to Egress.Hosts if it is trusted", host)
+	return lifecycle.Denied.Errorf("the host %.100q is not allowed: add it to Egress.Hosts if it is trusted", host)
 }
 
 // canonicalHost returns a host in the form used for comparisons. Unusual forms of addresses ("127.1", "0x7f000001",
@@ -81,7 +81,7 @@ func canonicalHost(host string) (string, bool) {
 func (e Egress) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := e.dialAllowed(ctx, network, address)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "bootsrv.Egress.DialContext", "")
+		return nil, lifecycle.WrapOp(err, "bootsrv.Egress.DialContext")
 	}
 	return conn, nil
 }
@@ -89,7 +89,7 @@ func (e Egress) DialContext(ctx context.Context, network, address string) (net.C
 func (e Egress) dialAllowed(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not host:port", address)
+		return nil, lifecycle.Invalid.Errorf("%.100q is not host:port", address)
 	}
 	if err := e.checkHost(host); err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (e Egress) dialAllowed(ctx context.Context, network, address string) (net.C
 	d := net.Dialer{Timeout: dialTimeout, Resolver: e.Resolver, Control: func(_, address string, _ syscall.RawConn) error {
 		to, err := netip.ParseAddrPort(address)
 		if err != nil {
-			return lifecycle.Errorf(lifecycle.Denied, "", "", "%.100q is not an IP address", address)
+			return lifecycle.Denied.Errorf("%.100q is not an IP address", address)
 		}
 		return e.checkAddr(to.Addr())
 	}}
@@ -115,22 +115,22 @@ func classifyNetworkError(ctx context.Context, err error) error {
 	var slow net.Error
 	switch {
 	case errors.As(err, &known):
-		return lifecycle.Errorf(known.Kind, "", "", "%w", known)
+		return known.Kind.Errorf("%w", known)
 	case ctx.Err() != nil:
-		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "the host did not answer in time: %w", ctx.Err())
+		return lifecycle.KindOf(ctx.Err()).Errorf("the host did not answer in time: %w", ctx.Err())
 	case errors.As(err, &certificate):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the host's certificate is not trusted: %w; add the site's CA bundle to the TLS configuration", certificate)
+		return lifecycle.Unavailable.Errorf("the host's certificate is not trusted: %w; add the site's CA bundle to the TLS configuration", certificate)
 	case errors.As(err, &slow) && slow.Timeout():
-		return lifecycle.Errorf(lifecycle.Timeout, "", "", "%w; check the network", err)
+		return lifecycle.Timeout.Errorf("%w; check the network", err)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w; check the host and the network", err)
+	return lifecycle.Unavailable.Errorf("%w; check the host and the network", err)
 }
 
 // checkAddr returns a Denied error unless connections to the address are allowed.
 func (e Egress) checkAddr(to netip.Addr) error {
 	a := to.Unmap().WithZone("")
 	if a.IsUnspecified() || a.IsMulticast() || a.IsLinkLocalUnicast() || a == limitedBroadcast {
-		return lifecycle.Errorf(lifecycle.Denied, "", "", "connections to %s are always denied: the address is unspecified, multicast, broadcast or link-local", to)
+		return lifecycle.Denied.Errorf("connections to %s are always denied: the address is unspecified, multicast, broadcast or link-local", to)
 	}
 	if inner, ok := embeddedIPv4(a); ok {
 		return e.checkAddr(inner)
@@ -139,7 +139,7 @@ func (e Egress) checkAddr(to netip.Addr) error {
 	if slices.ContainsFunc(e.Private, contains) || isGlobalUnicast(a) && !slices.ContainsFunc(specialPurpose, contains) {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Denied, "", "", "%s is not an address of the public internet: add its prefix to Egress.Private "+
+	return lifecycle.Denied.Errorf("%s is not an address of the public internet: add its prefix to Egress.Private "+
 		"to allow connections", to)
 }
 

@@ -43,7 +43,7 @@ type cachedBody struct {
 
 // notConfiguredError returns the error for an endpoint that is not configured.
 func notConfiguredError(what string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "this server is not configured to serve %s", what)
+	return lifecycle.NotFound.Errorf("this server is not configured to serve %s", what)
 }
 
 // checkGate calls Config.Gate, if there is one. For an unknown node (NotFound), the gate gets nil. checkGate returns any other nodeErr

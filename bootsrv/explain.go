@@ -86,7 +86,7 @@ func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Serve
 	}
 	hr, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil)
 	if err != nil {
-		return refused(lifecycle.Errorf(lifecycle.Invalid, "", "", "invalid request path: %w", err))
+		return refused(lifecycle.Invalid.Errorf("invalid request path: %w", err))
 	}
 	r := &request{Request: hr, from: netip.IPv4Unspecified()}
 	if len(n.Addrs) > 0 {

@@ -139,13 +139,13 @@ func (s *Server) readAndCacheFile(ctx context.Context, key *cacheKey, have *cach
 	}
 	if open.Size > most {
 		if isTemplate {
-			return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "the template of %s has more than %d bytes: make it shorter", key.name, most)
+			return nil, lifecycle.Precondition.Errorf("the template of %s has more than %d bytes: make it shorter", key.name, most)
 		}
 		return nil, nil
 	}
 	data := make([]byte, open.Size)
 	if _, err := io.ReadFull(open.Body, data); err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s changed while it was read, or cannot be read: %w", key.name, err)
+		return nil, lifecycle.Unavailable.Errorf("%s changed while it was read, or cannot be read: %w", key.name, err)
 	}
 	f := &cachedFile{key: key.name, name: key.name, version: open.Version}
 	f.checked.Store(int64(time.Since(s.startedAt)))
@@ -188,7 +188,7 @@ func (s *Server) openStableFile(ctx context.Context, name string) (*File, error)
 	again, err := s.cfg.Content.Open(ctx, name)
 	if err == nil && (!again.Modified.Equal(f.Modified) || again.Size != f.Size) {
 		_ = again.Body.Close()
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s is being written: retry later; write large files under another name and rename them", name)
+		return nil, lifecycle.Unavailable.Errorf("%s is being written: retry later; write large files under another name and rename them", name)
 	}
 	return again, err
 }

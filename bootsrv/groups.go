@@ -35,12 +35,12 @@ func Inherit(nodes []Node, groups []Group) ([]Node, error) {
 	f := groupResolver{groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{}, byGroupList: map[string]map[string]string{}}
 	for _, g := range groups {
 		if err := f.addGroup(g); err != nil {
-			return nil, lifecycle.Wrap(err, op, "")
+			return nil, lifecycle.WrapOp(err, op)
 		}
 	}
 	for _, g := range groups { // also groups without nodes, to report mistakes early
 		if _, err := f.resolveGroup(g.Name, nil); err != nil {
-			return nil, lifecycle.Wrap(err, op, "")
+			return nil, lifecycle.WrapOp(err, op)
 		}
 	}
 	merged := slices.Clone(nodes)
@@ -73,13 +73,13 @@ type resolvedGroup struct {
 
 func (f *groupResolver) addGroup(g Group) error {
 	if !isValidGroupName(g.Name) {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "invalid group name %.80q: use only letters, digits and ._-, at most %d characters", g.Name, nodekey.MaxBytes)
+		return lifecycle.Invalid.Errorf("invalid group name %.80q: use only letters, digits and ._-, at most %d characters", g.Name, nodekey.MaxBytes)
 	}
 	if _, twice := f.groups[g.Name]; twice {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s is defined twice: merge the definitions", g.Name)
+		return lifecycle.Invalid.Errorf("group %s is defined twice: merge the definitions", g.Name)
 	}
 	if err := checkAttributes(g.Attributes); err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s: %w", g.Name, err)
+		return lifecycle.Invalid.Errorf("group %s: %w", g.Name, err)
 	}
 	f.groups[g.Name] = g
 	return nil
@@ -105,11 +105,10 @@ func (f *groupResolver) resolveGroup(name string, line []string) (resolvedGroup,
 	g, ok := f.groups[name]
 	switch {
 	case !ok:
-		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"group %s inherits from the unknown group %.80q: define that group or remove the reference", line[len(line)-1], name)
+		return resolvedGroup{}, lifecycle.Invalid.Errorf("group %s inherits from the unknown group %.80q: define that group or remove the reference", line[len(line)-1], name)
 	case slices.Contains(line, name):
 		circle := append(slices.Clone(line[slices.Index(line, name):]), name)
-		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "groups inherit from each other in a cycle: %s", strings.Join(circle, " > "))
+		return resolvedGroup{}, lifecycle.Invalid.Errorf("groups inherit from each other in a cycle: %s", strings.Join(circle, " > "))
 	case len(line) == maxGroupDepth:
 		return resolvedGroup{}, groupDepthError(line[0])
 	}
@@ -129,14 +128,14 @@ func (f *groupResolver) resolveGroup(name string, line []string) (resolvedGroup,
 	}
 	attrs, err := f.mergeAttributes(append(layers, g.Attributes))
 	if err != nil {
-		return resolvedGroup{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "group %s: %w", name, err)
+		return resolvedGroup{}, lifecycle.Invalid.Errorf("group %s: %w", name, err)
 	}
 	f.resolved[name] = resolvedGroup{attributes: attrs, depth: depth + 1}
 	return f.resolved[name], nil
 }
 
 func groupDepthError(name string) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d groups form an inheritance chain from %s: shorten the chain", maxGroupDepth, name)
+	return lifecycle.Invalid.Errorf("more than %d groups form an inheritance chain from %s: shorten the chain", maxGroupDepth, name)
 }
 
 // resolveNode returns the attributes of a node, including inherited ones. Call resolveNode after resolveGroup was called for all groups.
@@ -148,7 +147,7 @@ func (f *groupResolver) resolveNode(n *Node) (map[string]string, error) {
 	for i, name := range n.Groups {
 		g, ok := f.resolved[name]
 		if !ok {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no group %.80q: define the group or remove the node from it", name)
+			return nil, lifecycle.Invalid.Errorf("there is no group %.80q: define the group or remove the node from it", name)
 		}
 		layers[i] = g.attributes
 	}
@@ -178,8 +177,7 @@ func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]
 		f.copied += len(layer)
 	}
 	if f.copied > maxTotalAttributes {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"more than %d attributes in total: move shared attributes into one common group", maxTotalAttributes)
+		return nil, lifecycle.Invalid.Errorf("more than %d attributes in total: move shared attributes into one common group", maxTotalAttributes)
 	}
 	merged := make(map[string]string, len(layers[0])+len(layers[len(layers)-1]))
 	for _, layer := range layers {
@@ -192,5 +190,5 @@ func (f *groupResolver) mergeAttributes(layers []map[string]string) (map[string]
 }
 
 func attributeCountError() error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "more than %d attributes: remove some", maxNodeAttributes)
+	return lifecycle.Invalid.Errorf("more than %d attributes: remove some", maxNodeAttributes)
 }

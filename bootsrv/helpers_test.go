@@ -79,7 +79,7 @@ func (m *memFiles) Open(_ context.Context, name string) (*bootsrv.File, error) {
 	case m.fail != nil:
 		return nil, m.fail
 	case !ok:
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %s", name)
+		return nil, lifecycle.NotFound.Errorf("there is no file %s", name)
 	}
 	m.open.Add(1)
 	return &bootsrv.File{Body: &memBody{bytes.NewReader([]byte(f.text)), m}, Size: int64(len(f.text)),
@@ -115,7 +115,7 @@ func (c *stubCompiler) Compile(name string, data []byte) ([]byte, error) {
 	c.calls.Add(1)
 	switch {
 	case bytes.Contains(data, []byte("bad")):
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "line 1 is bad")
+		return nil, lifecycle.Invalid.Errorf("line 1 is bad")
 	case strings.HasSuffix(name, ".bu"), strings.HasSuffix(name, ".butane"):
 		return append([]byte("translated: "), data...), nil
 	}
@@ -185,7 +185,7 @@ type jsonCompiler struct{}
 
 func (jsonCompiler) Compile(name string, data []byte) ([]byte, error) {
 	if !json.Valid(data) {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is not JSON", name)
+		return nil, lifecycle.Invalid.Errorf("%s is not JSON", name)
 	}
 	return data, nil
 }

@@ -48,7 +48,7 @@ func (s *Server) loadIgnitionSource(ctx context.Context, node *Node) (f *cachedF
 	from := node.Attributes[AttrIgnition]
 	switch {
 	case from == "":
-		return nil, "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has no Ignition config: set its attribute %s", node.Name, AttrIgnition)
+		return nil, "", lifecycle.NotFound.Errorf("%s has no Ignition config: set its attribute %s", node.Name, AttrIgnition)
 	case strings.Contains(from, "://"):
 		f, note, err = s.remote.get(ctx, from)
 	default:
@@ -74,7 +74,7 @@ func (s *Server) loadLocalConfig(ctx context.Context, name string) (*cachedFile,
 	most := s.cfg.Limits.RenderBytes
 	f, err := s.getCachedFile(ctx, "kickstarts/"+name, most)
 	if f == nil && err == nil {
-		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the Ignition config %s has more than %d bytes: make it shorter, or raise Limits.RenderBytes", name, most)
+		err = lifecycle.Precondition.Errorf("the Ignition config %s has more than %d bytes: make it shorter, or raise Limits.RenderBytes", name, most)
 	}
 	return f, err
 }
@@ -89,7 +89,7 @@ func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, 
 	asked := r.URL.Query().Get("arch")
 	arch, ok := nodekey.NormalizeArch(asked)
 	if !ok {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "unknown architecture %.80q: use x86_64 or aarch64", asked)
+		return nil, lifecycle.Invalid.Errorf("unknown architecture %.80q: use x86_64 or aarch64", asked)
 	}
 	if arch == "" {
 		node, err := s.identifyNode(ctx, r)

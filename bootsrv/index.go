@@ -35,7 +35,7 @@ type nodeList struct {
 func NewIndex(nodes []Node) (*Index, error) {
 	l, err := newNodeList(nodes, nil)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "bootsrv.NewIndex", "")
+		return nil, lifecycle.WrapOp(err, "bootsrv.NewIndex")
 	}
 	x := &Index{}
 	x.list.Store(l)
@@ -50,7 +50,7 @@ func NewIndex(nodes []Node) (*Index, error) {
 func (x *Index) Replace(nodes []Node) error {
 	l, err := newNodeList(nodes, x.list.Load())
 	if err != nil {
-		return lifecycle.Wrap(err, "bootsrv.Index.Replace", "")
+		return lifecycle.WrapOp(err, "bootsrv.Index.Replace")
 	}
 	x.list.Store(l)
 	return nil
@@ -60,14 +60,14 @@ func (x *Index) Replace(nodes []Node) error {
 func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error) {
 	l := x.list.Load()
 	if l == nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "bootsrv.Index.Find", "", "the nodes are not loaded yet: retry later")
+		return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "bootsrv.Index.Find", "the nodes are not loaded yet: retry later")
 	}
 	i, ok, err := l.findIndex(kind, key)
 	switch {
 	case err != nil:
-		return nil, lifecycle.Wrap(err, "bootsrv.Index.Find", "")
+		return nil, lifecycle.WrapOp(err, "bootsrv.Index.Find")
 	case !ok:
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "bootsrv.Index.Find", "",
+		return nil, lifecycle.OpErrorf(lifecycle.NotFound, "bootsrv.Index.Find",
 			"no node has the %s %.80q: check the list of nodes", kind, key)
 	}
 	return l.nodes[i], nil
@@ -78,11 +78,11 @@ func (x *Index) Find(_ context.Context, kind KeyKind, key string) (*Node, error)
 func (x *Index) All(ctx context.Context, yield func(*Node) bool) error {
 	l := x.list.Load()
 	if l == nil {
-		return lifecycle.Errorf(lifecycle.Unavailable, "bootsrv.Index.All", "", "the nodes are not loaded yet: retry later")
+		return lifecycle.OpErrorf(lifecycle.Unavailable, "bootsrv.Index.All", "the nodes are not loaded yet: retry later")
 	}
 	for i := range l.nodes {
 		if err := ctx.Err(); err != nil {
-			return lifecycle.Wrap(err, "bootsrv.Index.All", "")
+			return lifecycle.WrapOp(err, "bootsrv.Index.All")
 		}
 		if !yield(l.nodes[i]) {
 			return nil
@@ -121,7 +121,7 @@ func (l *nodeList) findIndex(kind KeyKind, key string) (i int32, ok bool, err er
 	case BySerial:
 		i, ok = l.serial[key]
 	default:
-		err = lifecycle.Errorf(lifecycle.Invalid, "", "", "unknown kind of key %.80q", kind)
+		err = lifecycle.Invalid.Errorf("unknown kind of key %.80q", kind)
 	}
 	return i, ok, err
 }
@@ -138,7 +138,7 @@ func newNodeList(nodes []Node, before *nodeList) (*nodeList, error) {
 			err = checkAttributes(n.Attributes)
 		}
 		if err != nil {
-			return nil, lifecycle.Wrap(err, "", hostForError(n.Name))
+			return nil, lifecycle.WrapHost(err, hostForError(n.Name))
 		}
 		l.nodes[i] = before.reuseUnchanged(normal)
 	}
@@ -165,7 +165,7 @@ func (l *nodeList) reuseUnchanged(n Node) *Node {
 func (l *nodeList) indexNode(i int32) error {
 	n := l.nodes[i]
 	if i > 0 && l.nodes[i-1].Name == n.Name {
-		return lifecycle.Errorf(lifecycle.Invalid, "", n.Name, "two nodes are called %s: rename or remove one", n.Name)
+		return lifecycle.WrapHost(lifecycle.Invalid.Errorf("two nodes are called %s: rename or remove one", n.Name), n.Name)
 	}
 	if err := addUniqueKey(l, l.uid, ByUID, n.UID, i); err != nil {
 		return err
@@ -196,8 +196,8 @@ func addUniqueKey[K comparable](l *nodeList, keys map[K]int32, kind KeyKind, key
 		return nil
 	}
 	if first, taken := keys[key]; taken && first != i {
-		return lifecycle.Errorf(lifecycle.Invalid, "", l.nodes[i].Name, "%s and %s both claim the %s %v: correct one of them",
-			l.nodes[first].Name, l.nodes[i].Name, kind, key)
+		return lifecycle.WrapHost(lifecycle.Invalid.Errorf("%s and %s both claim the %s %v: correct one of them",
+			l.nodes[first].Name, l.nodes[i].Name, kind, key), l.nodes[i].Name)
 	}
 	keys[key] = i
 	return nil

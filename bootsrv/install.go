@@ -52,7 +52,7 @@ func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 	}
 	if p.file != nil {
 		_ = p.file.Body.Close()
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s has more than %d bytes: make it shorter", repositoryFile, maxCachedFileBytes)
+		return nil, lifecycle.Precondition.Errorf("%s has more than %d bytes: make it shorter", repositoryFile, maxCachedFileBytes)
 	}
 	data, _, err := redactRepoConfig(p.body.data) // Lint reports the removed keys
 	if err != nil {
@@ -69,14 +69,14 @@ func redactRepoConfig(text []byte) (data []byte, removed []string, err error) {
 	var config map[string]any
 	err = dec.Decode(&config)
 	if _, more := dec.Token(); err != nil || config == nil || more != io.EOF {
-		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not one JSON object: correct the file", repositoryFile)
+		return nil, nil, lifecycle.Precondition.Errorf("%s is not one JSON object: correct the file", repositoryFile)
 	}
 	public, removed := redact.JSON(config, "")
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
 	enc.SetEscapeHTML(false)
 	if err := enc.Encode(map[string]any{"success": true, "data": public}); err != nil {
-		return nil, nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s cannot be written as JSON: correct the file", repositoryFile)
+		return nil, nil, lifecycle.Precondition.Errorf("%s cannot be written as JSON: correct the file", repositoryFile)
 	}
 	return out.Bytes(), removed, nil
 }

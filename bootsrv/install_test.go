@@ -118,7 +118,7 @@ func TestRepositoryPass(t *testing.T) {
 func TestGateOfInstall(t *testing.T) {
 	c := newCoreServer(t, func(cfg *bootsrv.Config) {
 		cfg.Gate = gateFunc(func(*bootsrv.Node, netip.Addr, string) (string, error) {
-			return "", lifecycle.Errorf(lifecycle.Denied, "", "", "no token")
+			return "", lifecycle.Denied.Errorf("no token")
 		})
 	})
 	c.files.setFile("install/cw-install.tmpl", "#!/bin/sh\njoin {{.attr.role | sh}}\n")

@@ -25,7 +25,7 @@ func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error
 	}
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "malformed query: it must be of the form cpu=...&os=...&pkg=...")
+		return nil, lifecycle.Invalid.Errorf("malformed query: it must be of the form cpu=...&os=...&pkg=...")
 	}
 	if query.Get("cpu")+query.Get("os")+query.Get("pkg") == "" {
 		script := installer.DetectScript(base)

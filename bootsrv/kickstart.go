@@ -14,7 +14,7 @@ func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error
 		return nil, notConfiguredError("files")
 	}
 	if strings.HasPrefix(r.name, ".") || strings.HasSuffix(r.name, render.Suffix) {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "%q is not a kickstart file: request the name without a leading dot and without the suffix %s", r.name, render.Suffix)
+		return nil, lifecycle.NotFound.Errorf("%q is not a kickstart file: request the name without a leading dot and without the suffix %s", r.name, render.Suffix)
 	}
 	node, nodeErr := s.identifyNode(ctx, r)
 	note, err := s.checkGate(ctx, r, node, nodeErr)

@@ -58,20 +58,20 @@ func (f Finding) String() string {
 func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	const op = "bootsrv.Lint"
 	if cfg.Content == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "Config.Content is nil: set it")
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Content is nil: set it")
 	}
 	l := configLinter{s: newOfflineServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{}, arches: map[string]bool{}}
 	if err := l.s.err; err != nil {
-		return nil, lifecycle.Wrap(err, op, "")
+		return nil, lifecycle.WrapOp(err, op)
 	}
 	for _, dir := range []string{"kickstarts", "install"} {
 		if err := l.lintDirectory(ctx, dir); err != nil {
-			return nil, lifecycle.Wrap(err, op, "")
+			return nil, lifecycle.WrapOp(err, op)
 		}
 	}
 	if cfg.Nodes != nil {
 		if err := l.lintNodes(ctx); err != nil {
-			return nil, lifecycle.Wrap(err, op, "")
+			return nil, lifecycle.WrapOp(err, op)
 		}
 	}
 	return l.sortedFindings(), nil
@@ -160,7 +160,7 @@ func (l *configLinter) readFile(ctx context.Context, name string) ([]byte, error
 	defer f.Body.Close()
 	data, err := io.ReadAll(io.LimitReader(f.Body, maxCachedFileBytes))
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s cannot be read: %w", name, err)
+		return nil, lifecycle.Unavailable.Errorf("%s cannot be read: %w", name, err)
 	}
 	return data, nil
 }

@@ -144,7 +144,7 @@ func TestLintErrors(t *testing.T) {
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
 	_, err = bootsrv.Lint(t.Context(), bootsrv.Config{Content: newLintContent(t), BaseURL: "ftp://x"})
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), "%v", err)
-	_, err = bootsrv.Lint(t.Context(), bootsrv.Config{Content: errContent{lifecycle.Errorf(lifecycle.Unavailable, "", "", "disk")}})
+	_, err = bootsrv.Lint(t.Context(), bootsrv.Config{Content: errContent{lifecycle.Unavailable.Errorf("disk")}})
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

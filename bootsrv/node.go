@@ -63,7 +63,7 @@ func (n Node) normalizeKeys() (Node, error) {
 		return n, err
 	}
 	refuse := func(format string, args ...any) (Node, error) {
-		return n, lifecycle.Errorf(lifecycle.Invalid, "", n.Name, format, args...)
+		return n, lifecycle.WrapHost(lifecycle.Invalid.Errorf(format, args...), n.Name)
 	}
 	if strings.Contains(n.Name, ".") { // it could be taken for an address
 		return refuse("the name has a dot: want an RFC 1123 label such as ncn-w001")
@@ -118,13 +118,11 @@ func checkAttributes(attrs map[string]string) error {
 	for name, value := range attrs {
 		switch {
 		case !isIdentifier(name):
-			return lifecycle.Errorf(lifecycle.Invalid, "", "",
-				"attribute name %.80q: want a letter or _, then letters, digits and _", name)
+			return lifecycle.Invalid.Errorf("attribute name %.80q: want a letter or _, then letters, digits and _", name)
 		case len(value) > maxAttributeBytes:
-			return lifecycle.Errorf(lifecycle.Invalid, "", "",
-				"attribute %s has %d bytes, more than the limit of %d: put long text into a file", name, len(value), maxAttributeBytes)
+			return lifecycle.Invalid.Errorf("attribute %s has %d bytes, more than the limit of %d: put long text into a file", name, len(value), maxAttributeBytes)
 		case !utf8.ValidString(value) || strings.ContainsRune(value, 0):
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "attribute %s is not valid text", name)
+			return lifecycle.Invalid.Errorf("attribute %s is not valid text", name)
 		}
 	}
 	return nil

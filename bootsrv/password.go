@@ -24,7 +24,7 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 		return nil, notConfiguredError("password checks")
 	}
 	if new(http.CrossOriginProtection).Check(r.Request) != nil {
-		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "cross-origin requests are not allowed: use curl or the installer")
+		return nil, lifecycle.Denied.Errorf("cross-origin requests are not allowed: use curl or the installer")
 	}
 	guess, err := readPassword(r)
 	if err != nil {
@@ -37,10 +37,10 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 	defer cancel()
 	right, err := s.cfg.Password(ctx, guess)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the password cannot be checked: %w", err)
+		return nil, lifecycle.Unavailable.Errorf("the password cannot be checked: %w", err)
 	}
 	if !right {
-		return nil, lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "wrong password")
+		return nil, lifecycle.Unauthenticated.Errorf("wrong password")
 	}
 	return &reply{contentType: "application/json", body: newCachedBody([]byte("{\"success\":true}\n"))}, nil
 }
@@ -50,7 +50,7 @@ func readPassword(r *request) (lifecycle.Secret, error) {
 	var none lifecycle.Secret
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxPasswordBody+1))
 	if err != nil {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the request body is incomplete: send it again")
+		return none, lifecycle.Invalid.Errorf("the request body is incomplete: send it again")
 	}
 	if len(data) > maxPasswordBody {
 		return none, &httpError{status: http.StatusRequestEntityTooLarge, header: "Connection", value: "close", reason: "the body has more than 4096 bytes"}
@@ -58,7 +58,7 @@ func readPassword(r *request) (lifecycle.Secret, error) {
 	if guess, ok := parsePassword(data); ok {
 		return guess, nil
 	}
-	return none, lifecycle.Errorf(lifecycle.Invalid, "", "", `the body must be the JSON object {"admin_pass":"..."} with a non-empty string`)
+	return none, lifecycle.Invalid.Errorf(`the body must be the JSON object {"admin_pass":"..."} with a non-empty string`)
 }
 
 // parsePassword requires exactly one key admin_pass. [json.Unmarshal] would also accept ADMIN_PASS, and the last of several keys.

@@ -15,7 +15,7 @@ const firstRetry = time.Second
 // seconds, but at most every. report may be nil. Refresh returns Invalid if every is not positive or load is nil.
 func Refresh(ctx context.Context, every time.Duration, load func(context.Context) error, report func(error)) error {
 	if every <= 0 || load == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "bootsrv.Refresh", "", "invalid interval %s or nil load function: pass a positive interval and a function", every)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bootsrv.Refresh", "invalid interval %s or nil load function: pass a positive interval and a function", every)
 	}
 	retry := firstRetry
 	for ctx.Err() == nil {

@@ -38,7 +38,7 @@ func asUnavailable(err error) error {
 	if k := lifecycle.KindOf(err); k == lifecycle.NotFound || k == lifecycle.Canceled || k == "" {
 		return err
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w", err)
+	return lifecycle.Unavailable.Errorf("%w", err)
 }
 
 // httpStatusOf returns the status for err, as described at [handler].

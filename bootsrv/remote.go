@@ -118,7 +118,7 @@ func (c *remoteCache) refreshConfig(ctx context.Context, raw string, have *remot
 	defer cancel()
 	got, err := c.flights.Do(wait, raw, fetch)
 	if err != nil {
-		return have, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "a remote config did not arrive within %s: check its source: %w", patience, err)
+		return have, lifecycle.KindOf(err).Errorf("a remote config did not arrive within %s: check its source: %w", patience, err)
 	}
 	return got, got.err
 }
@@ -149,7 +149,7 @@ func (c *remoteCache) fetchAndCache(ctx context.Context, t remoteTarget, have *r
 func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *cachedFile, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			f, err = nil, t.wrapError(lifecycle.Errorf(lifecycle.Internal, "", "", "the source or the compiler panicked: %v; report this bug to its author", r))
+			f, err = nil, t.wrapError(lifecycle.Internal.Errorf("the source or the compiler panicked: %v; report this bug to its author", r))
 		}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, c.limits.RemoteTimeout)
@@ -166,11 +166,11 @@ func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *
 	f.name, isTemplate = strings.CutSuffix(name, render.Suffix)
 	switch {
 	case len(data) == 0:
-		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the file is empty")
+		err = lifecycle.Precondition.Errorf("the file is empty")
 	case int64(len(data)) > most:
-		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "the file is larger than %d bytes: make it smaller, or raise Limits.RenderBytes", most)
+		err = lifecycle.Precondition.Errorf("the file is larger than %d bytes: make it smaller, or raise Limits.RenderBytes", most)
 	case t.pin != "" && digest != t.pin:
-		err = lifecycle.Errorf(lifecycle.Precondition, "", "", "its SHA-256 is %s, which differs from the digest in the URL: "+
+		err = lifecycle.Precondition.Errorf("its SHA-256 is %s, which differs from the digest in the URL: "+
 			"find out who changed the file, then correct the file or the URL", digest)
 	default:
 		if err = f.setContent(data, isTemplate); err == nil {
@@ -196,7 +196,7 @@ type remoteTarget struct {
 // parseTarget parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
 func (c *remoteCache) parseTarget(raw string) (remoteTarget, error) {
 	bad := func(format string, args ...any) (remoteTarget, error) {
-		return remoteTarget{}, lifecycle.Errorf(lifecycle.Precondition, "", "", "the URL of a remote config "+format, args...)
+		return remoteTarget{}, lifecycle.Precondition.Errorf("the URL of a remote config "+format, args...)
 	}
 	if len(raw) > maxURL {
 		return bad("is longer than %d bytes", maxURL)
@@ -229,5 +229,5 @@ func (t remoteTarget) wrapError(err error) error {
 	default:
 		kind = lifecycle.Precondition
 	}
-	return lifecycle.Errorf(kind, "", "", "the config %s: %w", t.redacted, redact.Error(err, t.secret))
+	return kind.Errorf("the config %s: %w", t.redacted, redact.Error(err, t.secret))
 }

@@ -123,9 +123,9 @@ func (s *Server) compileIgnition(name string, b *cachedBody) (*cachedBody, error
 	data, err := s.cfg.Ignition.Compile(name, b.data)
 	switch {
 	case err != nil:
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s: %w", name, err)
+		return nil, lifecycle.Precondition.Errorf("%s: %w", name, err)
 	case int64(len(data)) > s.cfg.Limits.RenderBytes:
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s makes more than %d bytes: make it shorter, or raise Limits.RenderBytes",
+		return nil, lifecycle.Precondition.Errorf("%s makes more than %d bytes: make it shorter, or raise Limits.RenderBytes",
 			name, s.cfg.Limits.RenderBytes)
 	case !bytes.Equal(data, b.data):
 		return newCachedBody(data), nil // a translation, which must be made again each time

@@ -31,8 +31,7 @@ func routeRequest(r *request) (handler, error) {
 	return h, checkMethod(r)
 }
 
-var errNoRoute = lifecycle.Errorf(lifecycle.NotFound, "", "",
-	"unknown path: see the list of endpoints in the documentation of bootsrv")
+var errNoRoute = lifecycle.NotFound.Errorf("unknown path: see the list of endpoints in the documentation of bootsrv")
 
 // splitPath splits an escaped path into its segments, and decodes each once. splitPath reports false if a segment is not a plain name,
 // or if there are too many.

@@ -164,5 +164,5 @@ func (s *Server) LostAuditRecords() int64 { return s.audit.lost.Load() }
 // Close cancels running conversions of packages, and waits until Config.Audit was called for all queued fetches. Later fetches
 // are counted as lost. Errors: Timeout and Canceled when ctx ends first.
 func (s *Server) Close(ctx context.Context) error {
-	return lifecycle.Wrap(errors.Join(s.conversions.Close(ctx), s.audit.close(ctx)), "bootsrv.Close", "")
+	return lifecycle.WrapOp(errors.Join(s.conversions.Close(ctx), s.audit.close(ctx)), "bootsrv.Close")
 }

@@ -26,9 +26,9 @@ func TestGate(t *testing.T) {
 		cfg.Gate = gateFunc(func(node *bootsrv.Node, from netip.Addr, token string) (string, error) {
 			switch {
 			case node == nil:
-				return "", lifecycle.Errorf(lifecycle.Denied, "", "", "unknown node")
+				return "", lifecycle.Denied.Errorf("unknown node")
 			case token != "open-sesame":
-				return "", lifecycle.Errorf(lifecycle.Denied, "", node.Name, "no token")
+				return "", lifecycle.WrapHost(lifecycle.Denied.Errorf("no token"), node.Name)
 			}
 			return "by token", nil
 		})

@@ -50,14 +50,14 @@ const (
 func (s *URLSource) Fetch(ctx context.Context, rawURL string, limit int64) (name string, data []byte, err error) {
 	name, data, err = s.fetchURL(ctx, rawURL, limit)
 	if err != nil {
-		return "", nil, lifecycle.Wrap(err, "bootsrv.URLSource.Fetch", "")
+		return "", nil, lifecycle.WrapOp(err, "bootsrv.URLSource.Fetch")
 	}
 	return name, data, nil
 }
 
 func (s *URLSource) fetchURL(ctx context.Context, rawURL string, limit int64) (string, []byte, error) {
 	if limit <= 0 {
-		return "", nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the limit is %d bytes: want more than 0", limit)
+		return "", nil, lifecycle.Invalid.Errorf("the limit is %d bytes: want more than 0", limit)
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
@@ -76,7 +76,7 @@ func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit 
 	if err == nil {
 		err = copyResponse(ctx, resp, w, limit)
 	}
-	return lifecycle.Wrap(err, "bootsrv.URLSource.Copy", "")
+	return lifecycle.WrapOp(err, "bootsrv.URLSource.Copy")
 }
 
 // getFollowingRedirects requests a URL, and follows redirects. getFollowingRedirects returns the original URL.
@@ -96,14 +96,14 @@ func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*
 			return nil, nil, err
 		}
 	}
-	return nil, nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects more than %d times: use the final URL",
+	return nil, nil, lifecycle.Denied.Errorf("%s redirects more than %d times: use the final URL",
 		u.Host, maxRedirects)
 }
 
 // parseURL parses and checks a URL. The errors do not quote the URL, which may have a password anywhere.
 func (s *URLSource) parseURL(rawURL string) (*url.URL, error) {
 	bad := func(why string) (*url.URL, error) {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL %s", why)
+		return nil, lifecycle.Invalid.Errorf("the URL %s", why)
 	}
 	if len(rawURL) > maxURL {
 		return bad("is too long")
@@ -130,7 +130,7 @@ func (s *URLSource) sendRequest(ctx context.Context, u *url.URL) (*http.Response
 	bare.User = nil
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, bare.String(), nil)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL is not valid in an HTTP request")
+		return nil, lifecycle.Invalid.Errorf("the URL is not valid in an HTTP request")
 	}
 	if u.User != nil {
 		password, _ := u.User.Password()
@@ -157,7 +157,7 @@ func isRedirect(status int) bool {
 // its scheme, host and port are the same.
 func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, error) {
 	refused := func(why string) (*url.URL, error) {
-		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects %s: use the final URL", from.Host, why)
+		return nil, lifecycle.Denied.Errorf("%s redirects %s: use the final URL", from.Host, why)
 	}
 	if len(location) > maxURL {
 		return refused("to a URL that is too long")
@@ -170,7 +170,7 @@ func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, e
 		return refused("away from https")
 	}
 	if err := s.cfg.Egress.checkHost(to.Hostname()); err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%s redirects elsewhere: %w", from.Host, err)
+		return nil, lifecycle.Denied.Errorf("%s redirects elsewhere: %w", from.Host, err)
 	}
 	to.User, to.Fragment, to.RawFragment = nil, "", ""
 	if to.Scheme == from.Scheme && strings.EqualFold(to.Host, from.Host) {
@@ -209,7 +209,7 @@ func copyResponse(ctx context.Context, resp *http.Response, w io.Writer, limit i
 // checkStatus returns an error for statuses other than 200.
 func checkStatus(resp *http.Response) error {
 	answered := func(kind lifecycle.Kind, advice string) error {
-		return lifecycle.Errorf(kind, "", "", "%s answered %d: %s", resp.Request.URL.Host, resp.StatusCode, advice)
+		return kind.Errorf("%s answered %d: %s", resp.Request.URL.Host, resp.StatusCode, advice)
 	}
 	switch resp.StatusCode {
 	case http.StatusOK:
@@ -230,7 +230,7 @@ func checkComplete(ctx context.Context, resp *http.Response, n, limit int64, err
 		// connection.
 		return classifyNetworkError(ctx, ctx.Err())
 	case n > limit || resp.ContentLength > limit:
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s answers with more than %d bytes: make it smaller, or raise the limit",
+		return lifecycle.Unavailable.Errorf("%s answers with more than %d bytes: make it smaller, or raise the limit",
 			resp.Request.URL.Host, limit)
 	case err != nil:
 		return classifyNetworkError(ctx, err)
@@ -247,12 +247,12 @@ func decompressResponse(resp *http.Response, limit int64) (io.Reader, error) {
 	case "gzip", "x-gzip":
 		packed, err := gzip.NewReader(io.LimitReader(resp.Body, limit))
 		if err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s declares gzip encoding, but the body is not gzip: %w",
+			return nil, lifecycle.Unavailable.Errorf("%s declares gzip encoding, but the body is not gzip: %w",
 				resp.Request.URL.Host, err)
 		}
 		return packed, nil
 	default:
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s answers in the encoding %.40q, which was not requested",
+		return nil, lifecycle.Unavailable.Errorf("%s answers in the encoding %.40q, which was not requested",
 			resp.Request.URL.Host, encoding)
 	}
 }

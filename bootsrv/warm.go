@@ -23,7 +23,7 @@ const maxWarmErrors = 100 // maximum number of listed errors
 func (s *Server) Warm(ctx context.Context) error {
 	const op = "bootsrv.Warm"
 	if s.err != nil {
-		return lifecycle.Wrap(s.err, op, "")
+		return lifecycle.WrapOp(s.err, op)
 	}
 	if s.cfg.Nodes == nil {
 		return nil
@@ -55,7 +55,7 @@ func (s *Server) Warm(ctx context.Context) error {
 	close(nodes)
 	workers.Wait()
 	if err != nil {
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
 	return w.combinedError(op)
 }
@@ -100,5 +100,5 @@ func (w *warmErrors) combinedError(op string) error {
 	if w.n == 0 {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Precondition, op, "", "%d nodes would not get their boot files: correct their attributes and files: %w", w.n, w.errors)
+	return lifecycle.OpErrorf(lifecycle.Precondition, op, "%d nodes would not get their boot files: correct their attributes and files: %w", w.n, w.errors)
 }

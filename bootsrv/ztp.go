@@ -36,7 +36,7 @@ func (s *Server) handleZTP(ctx context.Context, r *request) (*reply, error) {
 func ztpScriptName(node *Node) (string, error) {
 	script, ok := strings.CutPrefix(node.Attributes[AttrBootConfig], "ztp:")
 	if !ok || script == "" {
-		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%s does not boot by ZTP: set its attribute %s to ztp:<script>",
+		return "", lifecycle.NotFound.Errorf("%s does not boot by ZTP: set its attribute %s to ztp:<script>",
 			node.Name, AttrBootConfig)
 	}
 	return "kickstarts/" + script, nil

@@ -89,5 +89,5 @@ func CheckHost(host string) error {
 	if hostNamePattern.MatchString(host) {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, "bss.CheckHost", "", "%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s", host, Global)
+	return lifecycle.OpErrorf(lifecycle.Invalid, "bss.CheckHost", "%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s", host, Global)
 }

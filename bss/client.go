@@ -77,7 +77,7 @@ func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
 			return e, nil
 		}
 	}
-	return Entry{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "BSS has no entry for this xname: check the xname")
+	return Entry{}, lifecycle.NotFound.Errorf("BSS has no entry for this xname: check the xname")
 }
 
 // Patch changes parts of the entry of p.Host, or returns a NotFound error (PATCH /boot/v1/bootparameters). The request is sent
@@ -114,7 +114,7 @@ func (c *Client) Put(ctx context.Context, e Entry) error {
 func (c *Client) putEntry(ctx context.Context, e Entry) error {
 	// For an entry without hosts, the service answers 200 and stores nothing.
 	if len(e.Hosts) != 1 {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the entry has %d hosts: give exactly one", len(e.Hosts))
+		return lifecycle.Invalid.Errorf("the entry has %d hosts: give exactly one", len(e.Hosts))
 	}
 	if err := CheckHost(e.Hosts[0]); err != nil {
 		return err
@@ -122,7 +122,7 @@ func (c *Client) putEntry(ctx context.Context, e Entry) error {
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPut, Path: bootParametersPath, JSON: e}, nil)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusBadRequest && strings.Contains(status.Detail, "Already exists") {
-		return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w", err)
+		return lifecycle.Conflict.Errorf("%w", err)
 	}
 	return err
 }
@@ -139,7 +139,7 @@ func (c *Client) lastFetch(ctx context.Context, host, endpoint string) (int64, e
 	}
 	// For another endpoint the service answers [], which would mean "never".
 	if endpoint != BootScript && endpoint != UserData {
-		return 0, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not recorded by BSS: want %s or %s", endpoint, BootScript, UserData)
+		return 0, lifecycle.Invalid.Errorf("%q is not recorded by BSS: want %s or %s", endpoint, BootScript, UserData)
 	}
 	var history []struct {
 		Name     string `json:"name"`

@@ -48,7 +48,7 @@ func splitDottedKey(op, dotted string) ([]string, error) {
 	parts := strings.Split(dotted, ".")
 	for _, part := range parts {
 		if part == "" || len(parts) > maxDepth {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, op, "",
+			return nil, lifecycle.OpErrorf(lifecycle.Invalid, op,
 				"%q is not a dotted key: want 1 to %d names with single dots between them", dotted, maxDepth)
 		}
 	}
@@ -74,10 +74,10 @@ func setDottedKey(op string, root *map[string]any, dotted string, value any) err
 	}
 	value, err = normalizeJSON(value)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the value of %s cannot be written as JSON: %w", dotted, err)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the value of %s cannot be written as JSON: %w", dotted, err)
 	}
 	if hasNull(value) {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the value of %s is or contains null, which BSS does not store: leave the null out, or delete the key", dotted)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the value of %s is or contains null, which BSS does not store: leave the null out, or delete the key", dotted)
 	}
 	last := len(parts) - 1
 	// Check all parents before creating any.
@@ -85,7 +85,7 @@ func setDottedKey(op string, root *map[string]any, dotted string, value any) err
 	for i, part := range parts[:last] {
 		next, there := m[part]
 		if _, object := next.(map[string]any); there && !object {
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is not an object, so %s cannot be set in it",
+			return lifecycle.OpErrorf(lifecycle.Invalid, op, "%s is not an object, so %s cannot be set in it",
 				strings.Join(parts[:i+1], "."), dotted)
 		}
 		m, _ = next.(map[string]any)

@@ -85,7 +85,7 @@ func (t *fakeService) Get(ctx context.Context, host string) (bss.Entry, error) {
 
 func checkContextAndHost(ctx context.Context, host string) error {
 	if err := ctx.Err(); err != nil {
-		return lifecycle.Wrap(err, "toy", "")
+		return lifecycle.WrapOp(err, "toy")
 	}
 	return bss.CheckHost(host)
 }
@@ -166,7 +166,7 @@ func mergeObject(target, patch map[string]any) map[string]any {
 
 func (t *fakeService) Put(ctx context.Context, e bss.Entry) error {
 	if len(e.Hosts) != 1 {
-		return lifecycle.Errorf(lifecycle.Invalid, "toy", "", "want one host")
+		return lifecycle.OpErrorf(lifecycle.Invalid, "toy", "want one host")
 	}
 	if err := checkContextAndHost(ctx, e.Hosts[0]); err != nil {
 		return err

@@ -43,11 +43,11 @@ func (i Image) Check() error {
 	case i.Path == imsPath && imageIDPattern.MatchString(i.Version):
 	case older && versionPattern.MatchString(i.Version) && !doubleDotPattern.MatchString(i.Version):
 	case i.Path == imsPath:
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.Image", "", "the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image", "the version of an image in %s is its IMS identifier, a UUID in lower case; got %q", imsPath, i.Version)
 	case older:
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.Image", "", "%q is not an image version: want one such as 0.1.110", i.Version)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image", "%q is not an image version: want one such as 0.1.110", i.Version)
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.Image", "", "%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images", i.Path, imsPath)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Image", "%q is not an image path: want %s, or k8s or ceph in ncn-images or boot-images", i.Path, imsPath)
 	}
 	return nil
 }
@@ -78,7 +78,7 @@ func (i Image) Server(present string) string {
 // worker, is Invalid, and e is unchanged.
 func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	if err := img.Check(); err != nil {
-		return lifecycle.Wrap(err, "bss.SetImage", "")
+		return lifecycle.WrapOp(err, "bss.SetImage")
 	}
 	want := "k8s"
 	switch role {
@@ -86,15 +86,15 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	case lifecycle.Storage:
 		want = "ceph"
 	default:
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.SetImage", "", "there are no images for the role %q: want master, worker or storage", role)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.SetImage", "there are no images for the role %q: want master, worker or storage", role)
 	}
 	if family, older := imageFamilies[img.Path]; older && family != want {
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.SetImage", "", "%s is not for a %s node: want %s/%s", img.Path, role, path.Dir(img.Path), want)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.SetImage", "%s is not for a %s node: want %s/%s", img.Path, role, path.Dir(img.Path), want)
 	}
 	p := ParseParams(e.Params)
 	present, _ := p.Get(metalServer)
 	if err := p.Set(metalServer, img.Server(present)); err != nil {
-		return lifecycle.Wrap(err, "bss.SetImage", "")
+		return lifecycle.WrapOp(err, "bss.SetImage")
 	}
 	e.Params, e.Kernel, e.Initrd = p.String(), img.Kernel(), img.Initrd()
 	return nil

@@ -38,7 +38,7 @@ func Disarm(ctx context.Context, api API, xname string, opts ...Option) error {
 
 func setNoWipe(ctx context.Context, op string, api API, xname, value string, opts []Option) error {
 	if !nodeXNamePattern.MatchString(xname) {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	err := Update(ctx, api, xname, func(e *Entry) error {
 		p := ParseParams(e.Params)

@@ -187,12 +187,12 @@ var paramKeyPattern = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.:,@/+-]*$`)
 func (p *Params) validateParam(op, key, value string) error {
 	switch {
 	case !paramKeyPattern.MatchString(key):
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-", key)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-", key)
 	case !isValidValue(value):
-		return lifecycle.Errorf(lifecycle.Invalid, op, "",
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
 			"the value of %s does not fit on a kernel command line: no control characters, and blanks only inside one pair of double quotes", key)
 	case !p.hasBalancedQuotes():
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the command line ends inside a quoted word: repair it first")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the command line ends inside a quoted word: repair it first")
 	}
 	return nil
 }

@@ -77,7 +77,7 @@ func (u *updater) validate() error {
 	case u.edit == nil || u.jitter == nil || u.attempts < 1:
 		return u.errorf(lifecycle.Invalid, "edit is nil, or the number of attempts is less than 1: correct the call")
 	}
-	return lifecycle.Wrap(CheckHost(u.host), "bss.Update", "")
+	return lifecycle.WrapOp(CheckHost(u.host), "bss.Update")
 }
 
 func (u *updater) errorf(kind lifecycle.Kind, format string, args ...any) error {

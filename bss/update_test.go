@@ -76,7 +76,7 @@ func TestUpdateRefuses(t *testing.T) {
 			return nil
 		},
 		"what is not JSON":   func(e *bss.Entry) error { e.CloudInit.MetaData["n"] = make(chan int); return nil },
-		"what edit refuses":  func(*bss.Entry) error { return lifecycle.Errorf(lifecycle.Invalid, "mine", "", "no") },
+		"what edit refuses":  func(*bss.Entry) error { return lifecycle.OpErrorf(lifecycle.Invalid, "mine", "no") },
 		"null beside a real": func(e *bss.Entry) error { e.Kernel = "k"; e.CloudInit.MetaData["mtu"] = nil; return nil },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -365,7 +365,7 @@ func TestUpdateExplainsARefusedPatch(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.NotFound, lifecycle.Invalid} {
 		runInSynctest(t, string(kind), func(t *testing.T) {
 			api := newFakeService(newWorkerEntry())
-			api.onPatch = func(int, func() error) error { return lifecycle.Errorf(kind, "test", "", "refused") }
+			api.onPatch = func(int, func() error) error { return lifecycle.OpErrorf(kind, "test", "refused") }
 			err := bss.Update(t.Context(), api, xname, func(e *bss.Entry) error { e.Kernel = "k"; return nil })
 			require.ErrorIs(t, err, kind)
 			require.ErrorContains(t, err, "OpenCHAMI/bss")

@@ -87,14 +87,14 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	jobs.PollInterval = s.PollInterval
 	id, err := jobs.Submit(ctx, s.Spec, job.WithID(s.ID))
 	if err != nil {
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
 	err = jobs.Run(ctx, s.Spec, job.WithID(id))
 	status, unread := jobs.Get(ctx, id)
 	if failed := filterHosts(status.Hosts, hasFailed); len(failed) > 0 {
 		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err()), isComplete: err == nil}
 	}
-	return lifecycle.Wrap(cmp.Or(err, unread, status.Err()), op, "")
+	return lifecycle.WrapOp(cmp.Or(err, unread, status.Err()), op)
 }
 
 // resolvedNodes is stored in the journal beside the Spec.

@@ -326,7 +326,7 @@ func TestAnswersThatMakeNoSense(t *testing.T) {
 					return nil
 				}
 				refused[part] = true
-				return lifecycle.Errorf(lifecycle.Denied, "gateway", "", "no policy allows this request")
+				return lifecycle.OpErrorf(lifecycle.Denied, "gateway", "no policy allows this request")
 			}, nil)
 			require.NoError(t, runSession(t, w, newTestSession(w)))
 			require.True(t, refused["boot"] && refused["cleanup"], op)
@@ -391,7 +391,7 @@ func TestNodeOfAnotherSession(t *testing.T) {
 type unlistableJournal struct{ lifecycle.Journal }
 
 func (unlistableJournal) Find(context.Context, lifecycle.Query) ([]lifecycle.RunSummary, error) {
-	return nil, lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "the disk does not answer")
+	return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "journal", "the disk does not answer")
 }
 
 // TestUnknownSessions begins no session while the journal cannot tell whether another one uses the groups.
@@ -633,7 +633,7 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 				}
 				p.kill()
 				startServerProcess(ctx, w, "q")
-				return lifecycle.Errorf(lifecycle.Canceled, "test", "", "the process was killed")
+				return lifecycle.OpErrorf(lifecycle.Canceled, "test", "the process was killed")
 			}
 			w.Journal().OnAppend(func(bool, lifecycle.Lease, lifecycle.Record) error { return point() })
 			change := func(call fakes.Call) error {

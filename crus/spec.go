@@ -77,7 +77,7 @@ func ParseSpec(text []byte) (Spec, error) {
 	const op = "crus.ParseSpec"
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(text, &fields); err != nil || fields == nil {
-		return Spec{}, lifecycle.Errorf(lifecycle.Invalid, op, "", "the body is not a JSON object: send a session's six fields")
+		return Spec{}, lifecycle.OpErrorf(lifecycle.Invalid, op, "the body is not a JSON object: send a session's six fields")
 	}
 	var s Spec
 	wrong := FieldErrors{}
@@ -99,7 +99,7 @@ func ParseSpec(text []byte) (Spec, error) {
 	if len(wrong) == 0 {
 		s.validateFields(wrong)
 	}
-	return s, lifecycle.Wrap(wrong.errOrNil(), op, "")
+	return s, lifecycle.WrapOp(wrong.errOrNil(), op)
 }
 
 // groupLabel matches the labels of groups in HSM.

@@ -210,7 +210,7 @@ func TestLostAnswers(t *testing.T) {
 						if had {
 							_ = effect()
 						}
-						return lifecycle.Errorf(lifecycle.Unknown, "", "", "connection reset")
+						return lifecycle.Unknown.Errorf("connection reset")
 					}
 					joined, err := etcd.Prepare(t.Context(), c, "ncn-m002", members[1].Peer, func(context.Context) error { return c.Erase("ncn-m002") })
 					require.NoError(t, err)
@@ -273,10 +273,10 @@ func TestOutcomeUnknown(t *testing.T) {
 			if call != memetcd.CallMembers {
 				away = true
 				_ = effect()
-				return lifecycle.Errorf(lifecycle.Unknown, "", "", "connection reset")
+				return lifecycle.Unknown.Errorf("connection reset")
 			}
 			if away {
-				return lifecycle.Errorf(lifecycle.Unavailable, "", "", "connection refused")
+				return lifecycle.Unavailable.Errorf("connection refused")
 			}
 			return effect()
 		}

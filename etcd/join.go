@@ -20,13 +20,13 @@ func Join(ctx context.Context, c Cluster, peer string, old uint64, opts ...Optio
 		return Member{}, err
 	}
 	m, err := addMember(ctx, c, peer, old, opts)
-	return m, lifecycle.Wrap(err, op, "")
+	return m, lifecycle.WrapOp(err, op)
 }
 
 func addMember(ctx context.Context, c Cluster, peer string, old uint64, opts []Option) (joined Member, err error) {
 	err = retryUntilDone(ctx, c, "the etcd cluster to take a member", opts, func(ctx context.Context, members []Member) (bool, error, error) {
 		if old != 0 && hasMemberID(members, old) {
-			return false, nil, lifecycle.Errorf(lifecycle.Conflict, "", "", "%s is still a member under its old ID %x: call etcd.Leave first", peer, old)
+			return false, nil, lifecycle.Conflict.Errorf("%s is still a member under its old ID %x: call etcd.Leave first", peer, old)
 		}
 		for _, m := range members {
 			if sharePeerURL(m.Peer, peer) {
@@ -53,8 +53,7 @@ func checkQuorumAfterJoin(members []Member, peer string) error {
 		return nil
 	}
 	if err := checkAllHealthy(members); err != nil {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "%s would cost the etcd cluster its quorum: %w", peer, err)
+		return lifecycle.Precondition.Errorf("%s would cost the etcd cluster its quorum: %w", peer, err)
 	}
-	return lifecycle.Errorf(lifecycle.Precondition, "", "",
-		"the etcd cluster has %d member and would stop until %s has started: add it by hand, with etcdctl member add", len(members), peer)
+	return lifecycle.Precondition.Errorf("the etcd cluster has %d member and would stop until %s has started: add it by hand, with etcdctl member add", len(members), peer)
 }

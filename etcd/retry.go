@@ -58,9 +58,9 @@ func retryUntilDone(ctx context.Context, c Cluster, what string, opts []Option, 
 	case kind != lifecycle.Timeout && kind != lifecycle.Canceled:
 		return err
 	case lost != nil:
-		return lifecycle.Errorf(lifecycle.Unknown, "", "", "the request was sent and may have had its effect; call again to find out: %w", lost)
+		return lifecycle.Unknown.Errorf("the request was sent and may have had its effect; call again to find out: %w", lost)
 	case kind == lifecycle.Timeout && last != nil:
-		return lifecycle.Errorf(lifecycle.KindOf(last), "", "", "waited %v: %w", o.timeout, last)
+		return lifecycle.KindOf(last).Errorf("waited %v: %w", o.timeout, last)
 	}
 	return err
 }

@@ -27,13 +27,13 @@ func CheckSnapshot(r io.Reader) (size int64, err error) {
 			break
 		}
 		if err != nil {
-			return size, lifecycle.Wrap(err, op, "")
+			return size, lifecycle.WrapOp(err, op)
 		}
 	}
 	// The database consists of whole pages, so the size reveals a snapshot without its checksum, whatever its last bytes are.
 	const page = 512
 	if size <= sha256.Size || size%page != sha256.Size || !bytes.Equal(hash.Sum(nil), buf[:held]) {
-		return size, lifecycle.Errorf(lifecycle.Invalid, op, "", "the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one", size)
+		return size, lifecycle.OpErrorf(lifecycle.Invalid, op, "the etcd snapshot of %d bytes does not match its SHA-256 sum: take another one", size)
 	}
 	return size, nil
 }

@@ -50,11 +50,11 @@ func checkMembershipAllowsLeave(members []Member, m Member) error {
 	others := withoutMember(members, m)
 	for i, a := range members {
 		if a.ID == m.ID && !sharePeerURL(a.Peer, m.Peer) {
-			return lifecycle.Errorf(lifecycle.Conflict, "", "", "the etcd member %x has the peer URL %s, not %s: read the members again", a.ID, a.Peer, m.Peer)
+			return lifecycle.Conflict.Errorf("the etcd member %x has the peer URL %s, not %s: read the members again", a.ID, a.Peer, m.Peer)
 		}
 		for _, b := range members[:i] {
 			if a.ID == b.ID || sharePeerURL(a.Peer, b.Peer) || a.Name != "" && a.Name == b.Name {
-				return lifecycle.Errorf(lifecycle.Precondition, "", "", "etcd has duplicate members: %s at %s and %s at %s; remove the wrong one with etcdctl",
+				return lifecycle.Precondition.Errorf("etcd has duplicate members: %s at %s and %s at %s; remove the wrong one with etcdctl",
 					b, b.Peer, a, a.Peer)
 			}
 		}
@@ -67,9 +67,9 @@ func checkMembershipAllowsLeave(members []Member, m Member) error {
 	}
 	switch voters {
 	case 0:
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "the node is the last member of the etcd cluster, and all data would be lost: add other members first")
+		return lifecycle.Precondition.Errorf("the node is the last member of the etcd cluster, and all data would be lost: add other members first")
 	case 1:
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "an etcd cluster of two stops as soon as one of them is out: add a third member first")
+		return lifecycle.Precondition.Errorf("an etcd cluster of two stops as soon as one of them is out: add a third member first")
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func checkAllHealthy(members []Member) error {
 	if len(problems) == 0 {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Precondition, "", "", "other etcd members must be repaired first: %s", strings.Join(problems, "; "))
+	return lifecycle.Precondition.Errorf("other etcd members must be repaired first: %s", strings.Join(problems, "; "))
 }
 
 // withoutMember returns a new slice with the members other than m.

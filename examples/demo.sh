@@ -137,7 +137,7 @@ await "$lab" 'the lab' test -e "$dir/ready"
 victim=ncn-m002
 nodes=$(logged ncnctl nodes | grep -c '^ncn-')
 upgrade=(upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113
-  --docs "$dir/lab/docs-csm-latest.noarch.rpm" --width 2)
+  --docs "$dir/lab/docs-csm-latest.noarch.rpm" --max-concurrent 2)
 
 say "ncnctl upgrade --all --dry-run: the plan for $nodes nodes (excerpt for $victim)"
 logged ncnctl "${upgrade[@]}" --dry-run |

@@ -47,11 +47,11 @@ func (f objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 	}
 	data, err := io.ReadAll(r)
 	if err != nil {
-		return lifecycle.Wrap(err, "fakes.Store", "")
+		return lifecycle.WrapOp(err, "fakes.Store")
 	}
 	return f.c.runCall(ctx, Call{Op: StorePut, Host: hostOfKey(key), Writes: true, Detail: normalizeKey(key)}, func(*Call) error {
 		if _, ok := f.c.objects[key]; ok {
-			return lifecycle.Errorf(lifecycle.Conflict, "fakes.Store", "", "%s exists", key)
+			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Store", "%s exists", key)
 		}
 		f.c.objects[key] = storedObject{data, f.c.now()}
 		return nil
@@ -66,7 +66,7 @@ func (f objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error)
 	err := f.c.runCall(ctx, Call{Op: StoreGet, Host: hostOfKey(key)}, func(*Call) error {
 		o, ok := f.c.objects[key]
 		if !ok {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Store", "", "there is no object %s", key)
+			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Store", "there is no object %s", key)
 		}
 		data = o.data
 		return nil

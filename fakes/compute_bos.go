@@ -63,7 +63,7 @@ func (c *Cluster) BootTemplate(ctx context.Context, name string) (groups []strin
 		var ok bool
 		verdict = cmp.Or(c.compute.templateErrors[name], "Valid")
 		if groups, ok = c.compute.templates[name]; !ok {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.BOS", "", "Session template '%s' does not exist", name)
+			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.BOS", "Session template '%s' does not exist", name)
 		}
 		return nil
 	})
@@ -76,13 +76,13 @@ func (c *Cluster) StartBoot(ctx context.Context, name, template, limit string) (
 	err := c.runCall(ctx, Call{Op: BOSStart, Writes: true, Detail: name}, func(*Call) error {
 		w := c.compute
 		if _, ok := w.templates[template]; !ok {
-			return lifecycle.Errorf(lifecycle.Invalid, "fakes.BOS", "", "Session Template Name invalid: %s", template)
+			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.BOS", "Session Template Name invalid: %s", template)
 		}
 		if why := w.templateErrors[template]; why != "" {
 			return lifecycle.Invalid.Errorf("%s", why)
 		}
 		if w.sessions[name] != nil {
-			return lifecycle.Errorf(lifecycle.Conflict, "fakes.BOS", "", "Session '%s' already exists", name)
+			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.BOS", "Session '%s' already exists", name)
 		}
 		b := &bosSession{BOSSession: BOSSession{Name: name, Operation: "reboot", Template: template, Limit: limit}}
 		b.Status.Start, b.Status.Status = c.now().UTC().Format(bosTimeFormat), "pending"
@@ -281,7 +281,7 @@ func (f bosClient) Check(ctx context.Context, template string, xnames []string) 
 // Start implements [crus.Boot].
 func (f bosClient) Start(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "fakes.BOS", "", "no nodes are selected")
+		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.BOS", "no nodes are selected")
 	}
 	_, err := f.c.StartBoot(ctx, id+"-"+stableid.UUID(xnames)[:8], template, strings.Join(xnames, ","))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {

@@ -325,7 +325,7 @@ func (f slurmClient) forEachNode(ctx context.Context, op Op, xnames []string, ef
 	return f.c.runCall(ctx, call, func(*Call) error {
 		w := f.c.compute
 		if f.c.now().Before(w.slurmDownUntil) {
-			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Slurm", "", "Unable to contact slurm controller (connect failure)")
+			return lifecycle.OpErrorf(lifecycle.Unavailable, "fakes.Slurm", "Unable to contact slurm controller (connect failure)")
 		}
 		var err error
 		for _, x := range xnames {

@@ -22,7 +22,7 @@ type bssClient struct {
 
 func (f *bssClient) Get(ctx context.Context, host string) (bss.Entry, error) {
 	if err := bss.CheckHost(host); err != nil {
-		return bss.Entry{}, lifecycle.Wrap(err, "bss.Get", "")
+		return bss.Entry{}, lifecycle.WrapOp(err, "bss.Get")
 	}
 	var entry bss.Entry
 	err := f.c.runCall(ctx, Call{Op: BSSGet, Host: f.c.nodeNameOrXName(host)}, func(call *Call) (err error) {
@@ -34,7 +34,7 @@ func (f *bssClient) Get(ctx context.Context, host string) (bss.Entry, error) {
 
 func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 	if err := bss.CheckHost(p.Host); err != nil {
-		return lifecycle.Wrap(err, "bss.Patch", "")
+		return lifecycle.WrapOp(err, "bss.Patch")
 	}
 	change := membss.BootParams{Params: p.Params, Kernel: p.Kernel, Initrd: p.Initrd}
 	if p.CloudInit != nil {
@@ -57,11 +57,11 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 
 func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 	if len(e.Hosts) != 1 {
-		return lifecycle.Errorf(lifecycle.Invalid, "bss.Put", "", "an entry is put for exactly one host; got %d", len(e.Hosts))
+		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Put", "an entry is put for exactly one host; got %d", len(e.Hosts))
 	}
 	host := e.Hosts[0]
 	if err := bss.CheckHost(host); err != nil {
-		return lifecycle.Wrap(err, "bss.Put", "")
+		return lifecycle.WrapOp(err, "bss.Put")
 	}
 	var p membss.BootParams
 	text, err := json.Marshal(e)
@@ -80,7 +80,7 @@ func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 
 func (f *bssClient) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
 	if err := bss.CheckHost(host); err != nil {
-		return 0, lifecycle.Wrap(err, "bss.LastFetch", "")
+		return 0, lifecycle.WrapOp(err, "bss.LastFetch")
 	}
 	if endpoint != bss.BootScript && endpoint != bss.UserData {
 		return 0, lifecycle.Errorf(lifecycle.Invalid, "bss.LastFetch", host, "%q is not recorded: want %s or %s", endpoint, bss.BootScript, bss.UserData)

@@ -68,7 +68,7 @@ func (f cfsClient) Component(ctx context.Context, xname string) (services.Compon
 func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 	return f.c.runCall(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
 		if !slices.Contains(f.c.configurations, name) {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", "", "Configuration %s could not be found", name)
+			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.CFS", "Configuration %s could not be found", name)
 		}
 		return nil
 	})

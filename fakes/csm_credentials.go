@@ -56,7 +56,7 @@ type credentialStore struct{ c *Cluster }
 func (f credentialStore) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	if !ok {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", "", "unknown credential %.64q: only names of the form bmc/XNAME exist", name)
+		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Credentials", "unknown credential %.64q: only names of the form bmc/XNAME exist", name)
 	}
 	return f.c.BMCCredential(ctx, xname)
 }

@@ -204,7 +204,7 @@ func (f groupsClient) Members(ctx context.Context, label string) ([]string, erro
 	err := f.c.runCall(ctx, Call{Op: GroupRead, Name: label}, func(*Call) error {
 		members, ok := f.c.compute.groups[label]
 		if !ok {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Groups", "", "No such group: %s", label)
+			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "No such group: %s", label)
 		}
 		list = slices.Clone(members)
 		return nil
@@ -220,13 +220,13 @@ func (c *Cluster) ChangeGroup(ctx context.Context, label, xname string, in bool)
 		has := slices.Contains(members, xname)
 		switch {
 		case !ok:
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Groups", "", "No such group: %s", label)
+			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "No such group: %s", label)
 		case in && has:
-			return lifecycle.Errorf(lifecycle.Conflict, "fakes.Groups", "", "operation would conflict with an existing member in the same group.")
+			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Groups", "operation would conflict with an existing member in the same group.")
 		case in:
 			c.compute.groups[label] = append(members, xname)
 		case !has:
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Groups", "", "group has no such member.")
+			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Groups", "group has no such member.")
 		default:
 			c.compute.groups[label] = slices.DeleteFunc(members, func(x string) bool { return x == xname })
 		}

@@ -179,11 +179,11 @@ func (f kubeClient) Budgets(ctx context.Context, namespace string) ([]kube.Budge
 // Objects implements [kube.Objects].
 func (f kubeClient) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Resource == "" {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the query has no resource")
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the query has no resource")
 	}
 	labels, err := labelsel.Parse(q.Labels)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "%w", err)
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "%w", err)
 	}
 	var objects []kube.Object
 	query := KubeQuery{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
@@ -196,7 +196,7 @@ func (f kubeClient) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Obj
 		}
 	})
 	if err == nil && q.Name != "" && len(objects) == 0 {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", "", "%s %q not found", q.Resource, q.Name)
+		return nil, lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "%s %q not found", q.Resource, q.Name)
 	}
 	return objects, err
 }

@@ -86,10 +86,10 @@ func (k *kubeState) parseObject(o kube.Object) (*kubeTable, *kubeRecord, error) 
 		Metadata   objectMetaJSON `json:"metadata"`
 	}
 	if err := json.Unmarshal(o.JSON, &body); err != nil {
-		return nil, nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the object's JSON: %w", err)
+		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the object's JSON: %w", err)
 	}
 	if err := json.Unmarshal(o.JSON, &head); err != nil || head.Kind == "" || head.APIVersion == "" {
-		return nil, nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the object's JSON needs apiVersion and kind (%v)", err)
+		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the object's JSON needs apiVersion and kind (%v)", err)
 	}
 	m, d := o.Meta, head.Metadata
 	set := func(to *string, from string) {
@@ -106,7 +106,7 @@ func (k *kubeState) parseObject(o kube.Object) (*kubeTable, *kubeRecord, error) 
 		m.Annotations = d.Annotations
 	}
 	if m.Name == "" {
-		return nil, nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the object has no name")
+		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the object has no name")
 	}
 	for _, key := range []string{"apiVersion", "kind", "metadata"} {
 		delete(body, key)

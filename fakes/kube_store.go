@@ -116,7 +116,7 @@ func (s KubeStore) forEachObject(ctx context.Context, q KubeQuery, host string, 
 }
 
 func unknownResourceError(q KubeQuery) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", "", "the server could not find the requested resource (%s %s)", q.Group, q.Resource)
+	return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "the server could not find the requested resource (%s %s)", q.Group, q.Resource)
 }
 
 // UpdateNode applies change to the node, and returns the changed node, or the error of change. version must be the node's
@@ -291,7 +291,7 @@ func (c *Cluster) waitEvictTime(ctx context.Context, dryRun bool) error {
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "fakes.Kube", "", "the eviction was not sent: %w", ctx.Err())
+		return lifecycle.OpErrorf(lifecycle.KindOf(ctx.Err()), "fakes.Kube", "the eviction was not sent: %w", ctx.Err())
 	}
 }
 
@@ -308,9 +308,9 @@ func (s KubeStore) CreateObject(ctx context.Context, q kube.ObjectQuery, manifes
 		case err != nil:
 			return err
 		case kind != t || rec.objectMeta().Name != q.Name:
-			return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the manifest does not describe the %s %q", t.Kind, q.Name)
+			return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the manifest does not describe the %s %q", t.Kind, q.Name)
 		case t.findItem(q.Namespace, q.Name) != nil:
-			return lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", "", "%s %q already exists", q.Resource, q.Name)
+			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Kube", "%s %q already exists", q.Resource, q.Name)
 		}
 		it := k.insertRecord(t, rec)
 		for _, p := range k.patroni {
@@ -323,12 +323,12 @@ func (s KubeStore) CreateObject(ctx context.Context, q kube.ObjectQuery, manifes
 // DeleteObject deletes an object of a writable resource. uid must be the object's UID.
 func (s KubeStore) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	if q.Name == "" || uid == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", "", "the object's name or UID is empty")
+		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the object's name or UID is empty")
 	}
 	return s.writeObject(ctx, KubeDeleteObject, q, func(k *kubeState, t *kubeTable) error {
 		it := t.findItem(q.Namespace, q.Name)
 		if it == nil {
-			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", "", "%s %q not found", q.Resource, q.Name)
+			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "%s %q not found", q.Resource, q.Name)
 		}
 		if err := checkUID(uid, it.rec.objectMeta().UID, q.Resource, q.Name, ""); err != nil {
 			return err

@@ -22,21 +22,21 @@ func (s *Service) newControl(id string) rollout.Control {
 //
 // Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Pause(ctx context.Context, id, reason string) error {
-	return lifecycle.Wrap(s.newControl(id).Pause(ctx, reason), "job.Pause", "")
+	return lifecycle.WrapOp(s.newControl(id).Pause(ctx, reason), "job.Pause")
 }
 
 // Resume ends a pause.
 //
 // Errors: Precondition (the job has ended), NotFound.
 func (s *Service) Resume(ctx context.Context, id string) error {
-	return lifecycle.Wrap(s.newControl(id).Resume(ctx, "resumed"), "job.Resume", "")
+	return lifecycle.WrapOp(s.newControl(id).Resume(ctx, "resumed"), "job.Resume")
 }
 
 // Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may claim the host in the meantime.
 //
 // Errors: Precondition (the host has begun; the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
-	return lifecycle.Wrap(s.newControl(id).Hold(ctx, host, reason), "job.Hold", "")
+	return lifecycle.WrapOp(s.newControl(id).Hold(ctx, host, reason), "job.Hold")
 }
 
 // Unhold lets a job start a held host.
@@ -47,7 +47,7 @@ func (s *Service) Unhold(ctx context.Context, id, host string) error {
 	if err == nil {
 		err = s.newControl(id).Unhold(ctx, host, "released")
 	}
-	return lifecycle.Wrap(err, "job.Unhold", "")
+	return lifecycle.WrapOp(err, "job.Unhold")
 }
 
 // admitHosts applies the admission rule to hosts that a job is about to claim again.
@@ -68,14 +68,14 @@ func (s *Service) admitHosts(ctx context.Context, id string, hosts ...string) er
 //
 // Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is empty), NotFound.
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
-	return lifecycle.Wrap(s.newControl(id).Skip(ctx, host, reason), "job.Skip", "")
+	return lifecycle.WrapOp(s.newControl(id).Skip(ctx, host, reason), "job.Skip")
 }
 
 // Cancel ends a job or a single run. No further host starts. Running hosts stop at their next safe point, and their Finally steps run. If no process drives the job, the job ends at the next [Service.Drive] or [Service.Serve].
 //
 // Errors: Precondition (the job has ended), Invalid (the reason for a job is empty), NotFound.
 func (s *Service) Cancel(ctx context.Context, id, reason string) error {
-	return lifecycle.Wrap(s.cancelJob(ctx, id, reason), "job.Cancel", "")
+	return lifecycle.WrapOp(s.cancelJob(ctx, id, reason), "job.Cancel")
 }
 
 func (s *Service) cancelJob(ctx context.Context, id, reason string) error {
@@ -100,7 +100,7 @@ func (s *Service) Delete(ctx context.Context, id, reason string) error {
 	if err == nil {
 		err = s.runCleanUpHooks(ctx)
 	}
-	return lifecycle.Wrap(err, "job.Delete", "")
+	return lifecycle.WrapOp(err, "job.Delete")
 }
 
 func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
@@ -116,19 +116,19 @@ func (s *Service) runCleanUpHooks(ctx context.Context) (err error) {
 //
 // Errors: Precondition (the job is open or done), Conflict (see Admission), NotFound.
 func (s *Service) Retry(ctx context.Context, id string) error {
-	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+	return lifecycle.WrapOp(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
 		if old.State == lifecycle.StateOpen || old.State == lifecycle.StateDone {
 			return nil, lifecycle.Precondition.Errorf("job %s is %s, so there is nothing to retry", id, old.State)
 		}
 		return nil, nil
-	}), "job.Retry", "")
+	}), "job.Retry")
 }
 
 // Update replaces the spec of a job that failed or was canceled, and then acts like [Service.Retry]. The new spec must have the same kind, and must keep the hosts that have begun; see also [Definition].CheckUpdate.
 //
 // Errors: Conflict (the job is open; see also Admission), Precondition (the job is done; a host that has begun is missing), NotFound, and those of [Service.Submit].
 func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
-	return lifecycle.Wrap(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
+	return lifecycle.WrapOp(s.reopenJob(ctx, id, func(old rollout.Status) (*rollout.Rollout, error) {
 		req, err := newSubmitRequest(spec, []Option{WithID(id), WithLabels(old.Job.Labels)})
 		switch {
 		case err != nil:
@@ -146,7 +146,7 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 		}
 		kind, _ := s.findKind(req.kind) // resolve has found it
 		return r, kind.checkUpdate(statusFromRollout(old), r.Job.Args)
-	}), "job.Update", "")
+	}), "job.Update")
 }
 
 // reopenJob opens an ended job again, with the rollout that replace returns, or unchanged for nil.
@@ -174,7 +174,7 @@ func (s *Service) reopenJob(ctx context.Context, id string, replace func(rollout
 //
 // Errors: Precondition (the job is done; a single run has ended), Conflict, NotFound.
 func (s *Service) Continue(ctx context.Context, id string) error {
-	return lifecycle.Wrap(s.continueJob(ctx, id), "job.Continue", "")
+	return lifecycle.WrapOp(s.continueJob(ctx, id), "job.Continue")
 }
 
 func (s *Service) continueJob(ctx context.Context, id string) error {

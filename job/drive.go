@@ -13,7 +13,7 @@ import (
 //
 // Other errors: Conflict with a [lifecycle.LockedError] (another process drives the job), NotFound (the job, or its kind).
 func (s *Service) Drive(ctx context.Context, id string) error {
-	return lifecycle.Wrap(s.driveJobOrRun(ctx, id), "job.Drive", "")
+	return lifecycle.WrapOp(s.driveJobOrRun(ctx, id), "job.Drive")
 }
 
 func (s *Service) driveJobOrRun(ctx context.Context, id string) error {

@@ -42,13 +42,13 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 	l := jobLister{Service: s, filter: f, seen: map[string]bool{}, jobs: []Status{}}
 	for _, q := range queries {
 		if err := l.addQueryResults(ctx, q); err != nil {
-			return nil, lifecycle.Wrap(err, "job.List", "")
+			return nil, lifecycle.WrapOp(err, "job.List")
 		}
 	}
 	if err := s.setDrivers(ctx, l.jobs); err != nil {
-		return nil, lifecycle.Wrap(err, "job.List", "")
+		return nil, lifecycle.WrapOp(err, "job.List")
 	}
-	return l.jobs, lifecycle.Wrap(l.readErr, "job.List", "")
+	return l.jobs, lifecycle.WrapOp(l.readErr, "job.List")
 }
 
 // setDrivers sets the Driver of open jobs.
@@ -126,7 +126,7 @@ func (s *Service) isJobID(ctx context.Context, id string) bool {
 // Locate resolves a name that a user typed to a job. The name is the ID of a job or a single run, the ID of one host's run, or a host name. For a host, Locate prefers the job that is running on it, then an open job that includes it, then the last job that ran on it. The host result is empty if name is the ID of a job. An unknown name is [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
 	id, host, err = s.locateJob(ctx, name)
-	return id, host, lifecycle.Wrap(err, "job.Locate", "")
+	return id, host, lifecycle.WrapOp(err, "job.Locate")
 }
 
 func (s *Service) locateJob(ctx context.Context, name string) (id, host string, err error) {

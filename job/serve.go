@@ -25,7 +25,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	defer ticker.Stop()
 	for !isClosed(c.Stop) {
 		if err := srv.startOpenJobs(ctx); err != nil && ctx.Err() == nil {
-			return lifecycle.Wrap(err, "job.Serve", "")
+			return lifecycle.WrapOp(err, "job.Serve")
 		}
 		select {
 		case <-ticker.C:

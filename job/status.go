@@ -97,7 +97,7 @@ func (s Status) Err() error {
 	for _, h := range s.Hosts {
 		for _, step := range h.Steps {
 			if step.Outcome == lifecycle.Outcome(lifecycle.VerdictRefused) {
-				return lifecycle.Errorf(lifecycle.Precondition, "", h.Name, "%s: %s", step.ID, step.Message)
+				return lifecycle.WrapHost(lifecycle.Precondition.Errorf("%s: %s", step.ID, step.Message), h.Name)
 			}
 		}
 	}
@@ -145,7 +145,7 @@ func hostStateOf(h rollout.HostState) HostState {
 // and a deleted job that has ended, are [lifecycle.NotFound].
 func (s *Service) Get(ctx context.Context, id string) (Status, error) {
 	status, err := s.getStatus(ctx, id)
-	return status, lifecycle.Wrap(err, "job.Get", "")
+	return status, lifecycle.WrapOp(err, "job.Get")
 }
 
 func (s *Service) getStatus(ctx context.Context, id string) (Status, error) {
@@ -178,7 +178,7 @@ func (s *Service) getSingleRunStatus(ctx context.Context, id string) (Status, er
 // Describe is [Service.Get] plus the steps of each host, Driver and WaitReason. Describe reads one run for each started host, and spends at most 5 seconds asking the cluster which hosts are out of service.
 func (s *Service) Describe(ctx context.Context, id string) (Status, error) {
 	status, err := s.describeJob(ctx, id)
-	return status, lifecycle.Wrap(err, "job.Describe", "")
+	return status, lifecycle.WrapOp(err, "job.Describe")
 }
 
 func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
@@ -192,7 +192,7 @@ func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
 		}
 		run, err := lifecycle.StatusOf(ctx, s.journal, h.Run)
 		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused at planning has no run
-			return status, lifecycle.Wrap(err, "", h.Name)
+			return status, lifecycle.WrapHost(err, h.Name)
 		}
 		status.Hosts[i].setSteps(run.Steps)
 		if err != nil && h.State == HostRunning {
@@ -208,7 +208,7 @@ func (s *Service) Overview(ctx context.Context, id string) (Status, error) {
 	if err == nil {
 		status, err = s.addDriverAndWaitReason(ctx, status)
 	}
-	return status, lifecycle.Wrap(err, "job.Overview", "")
+	return status, lifecycle.WrapOp(err, "job.Overview")
 }
 
 func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (Status, error) {
@@ -259,7 +259,7 @@ func (s *Service) setWaitReason(ctx context.Context, status *Status) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for _, b := range r.BlockReasons(ctx, j, s.runConfig().Now()) {
-		if b.Rule != "width" && b.Rule != "serial" {
+		if b.Rule != "max-concurrent" && b.Rule != "serial" {
 			reasons = append(reasons, b.String())
 		}
 	}
@@ -275,7 +275,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 		status, err := s.getStatus(ctx, id)
 		if err == nil && !isUnchanged(last, status) {
 			if last, err = status, f(status); err != nil || status.State != lifecycle.StateOpen {
-				return lifecycle.Wrap(err, "job.Watch", "")
+				return lifecycle.WrapOp(err, "job.Watch")
 			}
 		}
 		if err == nil {
@@ -285,7 +285,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 			err = s.sleepPollInterval(ctx)
 		}
 		if err = cmp.Or(err, ctx.Err()); err != nil {
-			return lifecycle.Wrap(err, "job.Watch", "")
+			return lifecycle.WrapOp(err, "job.Watch")
 		}
 	}
 }

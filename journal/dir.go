@@ -174,7 +174,7 @@ func (j *Dir) prepareDirs(target string) error {
 }
 
 func (j *Dir) errReplaced(name string) error {
-	return lifecycle.Errorf(lifecycle.Precondition, "", "", "nothing was written: %s was removed or replaced while this program was using it: put the "+
+	return lifecycle.Precondition.Errorf("nothing was written: %s was removed or replaced while this program was using it: put the "+
 		"directory %s back and resume, or look at the node yourself and start this program again", name, j.path)
 }
 
@@ -186,7 +186,7 @@ func (j *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) 
 	name := j.targetFile(target, "door")
 	door, err := j.waitForLock(ctx, name, os.O_RDWR, acquireTimeout)
 	if errors.Is(err, errFileLocked) {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing was started: other processes have been trying to lock the target for %v: try "+
+		return nil, lifecycle.Unavailable.Errorf("nothing was started: other processes have been trying to lock the target for %v: try "+
 			"again, and if that does not help, find them with fuser %s", acquireTimeout, name)
 	}
 	return door, j.ioError("nothing was started", err)
@@ -202,7 +202,7 @@ func (j *Dir) waitForLock(ctx context.Context, name string, flag int, timeout ti
 		}
 		select {
 		case <-ctx.Done():
-			return nil, lifecycle.Wrap(ctx.Err(), "", "")
+			return nil, lifecycle.KindOf(ctx.Err()).Errorf("%w", ctx.Err())
 		case <-time.After(2 * time.Millisecond):
 		}
 	}
@@ -324,10 +324,10 @@ func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
 		return driverInfo{}, j.ioError("nothing was written", err)
 	}
 	if err := json.Unmarshal(data, &who); err != nil {
-		return driverInfo{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", name, newCorruptionError("the JSON is malformed: %v", err))
+		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name, newCorruptionError("the JSON is malformed: %v", err))
 	}
 	if who.Target != target || lifecycle.CheckRunID(who.Run) != nil {
-		return driverInfo{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", name, newCorruptionError("it names target %q and run %q", who.Target, who.Run))
+		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name, newCorruptionError("it names target %q and run %q", who.Target, who.Run))
 	}
 	return who, nil
 }
@@ -377,7 +377,7 @@ func (j *Dir) withLease(ctx context.Context, lease lifecycle.Lease, f func(*dirL
 		return contract.LeaseLostError(lease)
 	}
 	if l.broken != nil {
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "nothing was written, because an earlier record of run %s may be incomplete (%v): "+
+		return lifecycle.Unavailable.Errorf("nothing was written, because an earlier record of run %s may be incomplete (%v): "+
 			"check the file system of %s and resume the run", lease.Run, l.broken, j.path)
 	}
 	if !l.file.InPlace() {
@@ -437,7 +437,7 @@ func (j *Dir) undoWrite(l *dirLease, rec lifecycle.Record, cause error) error {
 
 func (j *Dir) markLeaseBroken(l *dirLease, rec lifecycle.Record, cause error) error {
 	l.broken = cause
-	return lifecycle.Errorf(lifecycle.Unknown, "", "", "the %s record may or may not be in %s: check the file system and resume the run, "+
+	return lifecycle.Unknown.Errorf("the %s record may or may not be in %s: check the file system and resume the run, "+
 		"which checks the node: %w", rec.Type, j.runFile(l.Run), cause)
 }
 
@@ -482,7 +482,7 @@ func (j *Dir) findHeldLease(lease lifecycle.Lease) *dirLease {
 // Records implements [lifecycle.Journal].
 func (j *Dir) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := j.readRecords(ctx, run)
-	return recs, lifecycle.Wrap(err, "journal.Records", "")
+	return recs, lifecycle.WrapOp(err, "journal.Records")
 }
 
 func (j *Dir) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
@@ -524,7 +524,7 @@ func (j *Dir) listRunIDs() ([]string, error) {
 
 func (j *Dir) checkPath() error {
 	if j == nil || j.path == "" || j.fs == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the path of the journal's directory is empty: give NewDir a path")
+		return lifecycle.Invalid.Errorf("the path of the journal's directory is empty: give NewDir a path")
 	}
 	return nil
 }
@@ -603,9 +603,9 @@ func (j *Dir) ioError(outcome string, err error) error {
 	case errors.As(err, &known):
 		return err
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Errorf(lifecycle.Denied, "", "", "%s: check the owner and mode of %s: %w", outcome, j.path, err)
+		return lifecycle.Denied.Errorf("%s: check the owner and mode of %s: %w", outcome, j.path, err)
 	case isDiskFull(err) || errors.Is(err, io.ErrShortWrite):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: free space in %s and resume: %w", outcome, j.path, err)
+		return lifecycle.Unavailable.Errorf("%s: free space in %s and resume: %w", outcome, j.path, err)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: check the file system of %s and resume: %w", outcome, j.path, err)
+	return lifecycle.Unavailable.Errorf("%s: check the file system of %s and resume: %w", outcome, j.path, err)
 }

@@ -145,7 +145,7 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 // Find implements [lifecycle.Journal]. With Open or Target, Find reads only the open runs, or those of the target. With Kind, Find stops reading at the limit.
 func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
 	heads, err := j.findRuns(ctx, q)
-	return heads, lifecycle.Wrap(err, "journal.Find", "")
+	return heads, lifecycle.WrapOp(err, "journal.Find")
 }
 
 func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.RunSummary, err error) {
@@ -288,7 +288,7 @@ func (j *Dir) readSummary(run string) (lifecycle.RunSummary, error) {
 
 // Remove implements [lifecycle.Journal]. After a crash, the run has either all its records or none.
 func (j *Dir) Remove(ctx context.Context, h lifecycle.RunSummary) error {
-	return lifecycle.Wrap(j.removeRun(ctx, h), "journal.Remove", "")
+	return lifecycle.WrapOp(j.removeRun(ctx, h), "journal.Remove")
 }
 
 func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {
@@ -297,7 +297,7 @@ func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {
 		return err
 	}
 	if recs[0].Plan == nil {
-		return lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", j.runFile(h.Run), newCorruptionError("it has no plan"))
+		return lifecycle.Internal.Errorf("%s: %w", j.runFile(h.Run), newCorruptionError("it has no plan"))
 	}
 	// No process can continue the run during the removal, because Acquire needs the same gate.
 	door, err := j.lockAcquireGate(ctx, recs[0].Plan.LeaseTarget())

@@ -59,7 +59,7 @@ func (j *Dir) CheckNotMoved() error {
 // Errors: Conflict (a program drives a run, or moves the journal), Precondition (the journal was moved
 // to another place), and those of transfer.
 func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
-	return lifecycle.Wrap(j.moveJournal(ctx, to, transfer), "journal.Move", "")
+	return lifecycle.WrapOp(j.moveJournal(ctx, to, transfer), "journal.Move")
 }
 
 func (j *Dir) moveJournal(ctx context.Context, to string, transfer func(context.Context, time.Time) error) error {

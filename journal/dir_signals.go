@@ -20,7 +20,7 @@ const signalTimeout = 10 * time.Second
 
 // Signal implements [lifecycle.Journal].
 func (j *Dir) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.Wrap(j.appendRequest(ctx, run, req), "journal.Signal", "")
+	return lifecycle.WrapOp(j.appendRequest(ctx, run, req), "journal.Signal")
 }
 
 func (j *Dir) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
@@ -54,7 +54,7 @@ func (j *Dir) lockRequests(ctx context.Context, run string) (file, error) {
 	name := j.requestFile(run)
 	file, err := j.waitForLock(ctx, name, os.O_RDWR|os.O_APPEND, signalTimeout)
 	if errors.Is(err, errFileLocked) {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the request was not recorded: another process has been writing to %s for %v: find "+
+		return nil, lifecycle.Unavailable.Errorf("the request was not recorded: another process has been writing to %s for %v: find "+
 			"it with fuser and end it", name, signalTimeout)
 	}
 	return file, j.ioError("the request was not recorded", err)
@@ -85,14 +85,14 @@ func (j *Dir) writeRequest(file file, run string, line []byte) error {
 }
 
 func (j *Dir) errRequestOutcomeUnknown(run string, err error) error {
-	return lifecycle.Errorf(lifecycle.Unknown, "", "", "the request may or may not be in %s: check the file system, then read that file: %w",
+	return lifecycle.Unknown.Errorf("the request may or may not be in %s: check the file system, then read that file: %w",
 		j.requestFile(run), err)
 }
 
 // Signals implements [lifecycle.Journal].
 func (j *Dir) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	reqs, err := j.readRequests(ctx, run)
-	return reqs, lifecycle.Wrap(err, "journal.Signals", "")
+	return reqs, lifecycle.WrapOp(err, "journal.Signals")
 }
 
 func (j *Dir) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {

@@ -22,7 +22,7 @@ const (
 // Wait implements [lifecycle.Journal]. Wait polls every 100 ms, and reads no run. The death of a driver changes no file, so Wait returns after 5 seconds at the latest.
 func (j *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, err := j.waitForChange(ctx, run, seen)
-	return now, lifecycle.Wrap(err, "journal.Wait", "")
+	return now, lifecycle.WrapOp(err, "journal.Wait")
 }
 
 func (j *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {

@@ -83,12 +83,12 @@ func hasLostNewline(line []byte) bool {
 
 // newCorruptionError returns the error for a file that was changed or corrupted.
 func newCorruptionError(format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Internal, "", "", "damaged: %s: restore the file from a backup, or check the node yourself "+
+	return lifecycle.Internal.Errorf("damaged: %s: restore the file from a backup, or check the node yourself "+
 		"and then move the file away, which abandons the run", fmt.Sprintf(format, args...))
 }
 
 func wrapWithPosition(file string, n, offset int64, err error) error {
-	return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s, line %d, at byte %d: %w", file, n, offset, err)
+	return lifecycle.KindOf(err).Errorf("%s, line %d, at byte %d: %w", file, n, offset, err)
 }
 
 // decodeLine checks the version of the JSON and decodes it into v. Unknown fields are an error.
@@ -145,7 +145,7 @@ func encodeRecord(lease lifecycle.Lease, rev int64, rec lifecycle.Record) (lifec
 	rec.Version, rec.Run, rec.Rev, rec.Epoch = lifecycle.JournalVersion, lease.Run, rev, lease.Epoch
 	line, err := encodeLine(rec)
 	if err != nil {
-		return rec, nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the %s record of run %s cannot be written as JSON: %w", rec.Type, rec.Run, err)
+		return rec, nil, lifecycle.Invalid.Errorf("the %s record of run %s cannot be written as JSON: %w", rec.Type, rec.Run, err)
 	}
 	return rec, line, nil
 }
@@ -160,7 +160,7 @@ type requestLine struct {
 func encodeRequest(run string, req lifecycle.Request) ([]byte, error) {
 	line, err := encodeLine(requestLine{lifecycle.JournalVersion, run, req})
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the request about run %s cannot be written as JSON: %w", run, err)
+		return nil, lifecycle.Invalid.Errorf("the request about run %s cannot be written as JSON: %w", run, err)
 	}
 	return line, nil
 }

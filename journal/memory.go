@@ -138,12 +138,12 @@ func (c *Controller) acquireLease(ctx context.Context, target, run, owner string
 func (c *Controller) lockStore() (*Memory, error) {
 	m := c.store
 	if m == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the controller has no journal: get controllers from Memory.Controller")
+		return nil, lifecycle.Invalid.Errorf("the controller has no journal: get controllers from Memory.Controller")
 	}
 	m.mu.Lock()
 	if c.dead {
 		m.mu.Unlock()
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "this process was killed: use another controller")
+		return nil, lifecycle.Unavailable.Errorf("this process was killed: use another controller")
 	}
 	if m.runs == nil {
 		m.runs, m.targets = make(map[string]*memRun), make(map[string]memTarget)
@@ -169,7 +169,7 @@ func (c *Controller) appendRecord(ctx context.Context, lease lifecycle.Lease, re
 		return err
 	}
 	if err := c.callHook(false, lease, rec); err != nil {
-		return lifecycle.Errorf(lifecycle.Unknown, "", "", "the %s record was written, and the reply was lost: %w", rec.Type, err)
+		return lifecycle.Unknown.Errorf("the %s record was written, and the reply was lost: %w", rec.Type, err)
 	}
 	return nil
 }
@@ -250,7 +250,7 @@ func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 // Records implements [lifecycle.Journal].
 func (c *Controller) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := c.readRecords(ctx, run)
-	return recs, lifecycle.Wrap(err, "journal.Records", "")
+	return recs, lifecycle.WrapOp(err, "journal.Records")
 }
 
 func (c *Controller) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
@@ -329,7 +329,7 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 		heads = contract.SelectPage(matches, q, after)
 		return nil
 	})
-	return heads, lifecycle.Wrap(err, "journal.Find", "")
+	return heads, lifecycle.WrapOp(err, "journal.Find")
 }
 
 // Remove implements [lifecycle.Journal].
@@ -350,7 +350,7 @@ func (c *Controller) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 		delete(m.versions, h.Run)
 		return nil
 	})
-	return lifecycle.Wrap(err, "journal.Remove", "")
+	return lifecycle.WrapOp(err, "journal.Remove")
 }
 
 // Wait implements [lifecycle.Journal] without polling.
@@ -370,7 +370,7 @@ func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, e
 		now = m.versions[run]
 		return ctx.Err()
 	})
-	return now, lifecycle.Wrap(err, "journal.Wait", "")
+	return now, lifecycle.WrapOp(err, "journal.Wait")
 }
 
 // wakeWaiters ends the calls of Wait for run. The caller holds the store's lock.
@@ -386,7 +386,7 @@ func (m *Memory) wakeWaiters(run string) {
 
 // Signal implements [lifecycle.Journal].
 func (c *Controller) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return lifecycle.Wrap(c.appendRequest(ctx, run, req), "journal.Signal", "")
+	return lifecycle.WrapOp(c.appendRequest(ctx, run, req), "journal.Signal")
 }
 
 func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
@@ -414,7 +414,7 @@ func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycl
 // Signals implements [lifecycle.Journal].
 func (c *Controller) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
 	reqs, err := c.readRequests(ctx, run)
-	return reqs, lifecycle.Wrap(err, "journal.Signals", "")
+	return reqs, lifecycle.WrapOp(err, "journal.Signals")
 }
 
 func (c *Controller) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {

@@ -46,9 +46,9 @@ func (d *drainer) stuckError(ctx context.Context) error {
 	}
 	kind := lifecycle.KindOf(ctx.Err())
 	if kind == lifecycle.Timeout {
-		return lifecycle.Errorf(kind, "", "", "the node was not empty in time: %w", e)
+		return kind.Errorf("the node was not empty in time: %w", e)
 	}
-	return lifecycle.Errorf(kind, "", "", "stopped before the node was empty (%w): %w", ctx.Err(), e)
+	return kind.Errorf("stopped before the node was empty (%w): %w", ctx.Err(), e)
 }
 
 // describeBlocker describes what a pod is waiting for, and reports whether the pod blocks the drain.

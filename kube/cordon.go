@@ -154,6 +154,5 @@ func (o options) isSuperseded(m cordonMark) bool {
 }
 
 func (o options) supersededError(m cordonMark) error {
-	return lifecycle.Errorf(lifecycle.Conflict, "", "",
-		"a later driver of %s has marked the node (epoch %d, ours is %d); nothing was changed: leave the node to that driver", m.owner, m.epoch, o.epoch)
+	return lifecycle.Conflict.Errorf("a later driver of %s has marked the node (epoch %d, ours is %d); nothing was changed: leave the node to that driver", m.owner, m.epoch, o.epoch)
 }

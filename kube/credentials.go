@@ -53,29 +53,28 @@ func NewSecretCredentials(api Objects, refs map[string]SecretRef) *SecretCredent
 // keys; Denied without the right to read the Secret; Invalid for malformed data; and those of the API.
 func (s *SecretCredentials) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.readCredential(ctx, name)
-	return cred, lifecycle.Wrap(err, "kube.SecretCredentials.Credential", "")
+	return cred, lifecycle.WrapOp(err, "kube.SecretCredentials.Credential")
 }
 
 func (s *SecretCredentials) readCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	ref, ok := s.refs[name]
 	switch {
 	case s.api == nil:
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the kube.Objects is nil: set one, such as kubeclient.New(…)")
+		return none, lifecycle.Invalid.Errorf("the kube.Objects is nil: set one, such as kubeclient.New(…)")
 	case !ok:
-		return none, lifecycle.Errorf(lifecycle.NotFound, "", "", "no Secret is configured for the credential %.100q: add a SecretRef", name)
+		return none, lifecycle.NotFound.Errorf("no Secret is configured for the credential %.100q: add a SecretRef", name)
 	case ref.Namespace == "" || ref.Name == "":
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the reference for %.100q lacks the namespace or the name of its Secret: correct it", name)
+		return none, lifecycle.Invalid.Errorf("the reference for %.100q lacks the namespace or the name of its Secret: correct it", name)
 	}
 	list, err := s.api.Objects(ctx, ObjectQuery{Version: "v1", Resource: "secrets", Namespace: ref.Namespace, Name: ref.Name})
 	if lifecycle.KindOf(err) == lifecycle.Denied {
-		return none, lifecycle.Errorf(lifecycle.Denied, "", "",
-			"reading the Secret %s/%s is not permitted; grant the right to get it, by a Role in its namespace with that resourceName: %w", ref.Namespace, ref.Name, err)
+		return none, lifecycle.Denied.Errorf("reading the Secret %s/%s is not permitted; grant the right to get it, by a Role in its namespace with that resourceName: %w", ref.Namespace, ref.Name, err)
 	}
 	if err != nil {
 		return none, err
 	}
 	if len(list) != 1 || list[0].Namespace != ref.Namespace || list[0].Name != ref.Name {
-		return none, lifecycle.Errorf(lifecycle.Internal, "", "", "the API returned the wrong object, or several, for the Secret %s/%s: check for a proxy in front of the API server", ref.Namespace, ref.Name)
+		return none, lifecycle.Internal.Errorf("the API returned the wrong object, or several, for the Secret %s/%s: check for a proxy in front of the API server", ref.Namespace, ref.Name)
 	}
 	return ref.decodeCredential(list[0].JSON)
 }
@@ -86,7 +85,7 @@ func (r SecretRef) decodeCredential(text []byte) (none lifecycle.Credential, err
 		Data map[string]string `json:"data"`
 	}
 	if json.Unmarshal(text, &secret) != nil {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the response for the Secret %s/%s is malformed: check for a proxy in front of the API server", r.Namespace, r.Name)
+		return none, lifecycle.Invalid.Errorf("the response for the Secret %s/%s is malformed: check for a proxy in front of the API server", r.Namespace, r.Name)
 	}
 	value := func(key, usual string) (string, error) {
 		if key == "" {
@@ -95,9 +94,9 @@ func (r SecretRef) decodeCredential(text []byte) (none lifecycle.Credential, err
 		plain, err := base64.StdEncoding.DecodeString(secret.Data[key])
 		switch {
 		case err != nil:
-			return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the key %q of the Secret %s/%s is not valid base64: write the Secret again", key, r.Namespace, r.Name)
+			return "", lifecycle.Invalid.Errorf("the key %q of the Secret %s/%s is not valid base64: write the Secret again", key, r.Namespace, r.Name)
 		case len(plain) == 0:
-			return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "the Secret %s/%s has no key %q: add it, or name another key", r.Namespace, r.Name, key)
+			return "", lifecycle.NotFound.Errorf("the Secret %s/%s has no key %q: add it, or name another key", r.Namespace, r.Name, key)
 		}
 		return string(plain), nil
 	}

@@ -45,7 +45,7 @@ func TestSecretCredentials(t *testing.T) {
 	}
 	fails := func(kind lifecycle.Kind) objectsFunc {
 		return func(kube.ObjectQuery) ([]kube.Object, error) {
-			return nil, lifecycle.Errorf(kind, "test", "", "no")
+			return nil, lifecycle.OpErrorf(kind, "test", "no")
 		}
 	}
 	good := string(secretJSON(both))

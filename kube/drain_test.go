@@ -154,8 +154,8 @@ func TestDrainRefusesBeforeAnyEffect(t *testing.T) {
 func TestInvalidBeforeAnyEffect(t *testing.T) {
 	seconds := func(n int64) *int64 { return &n }
 	for name, p := range map[string]kube.Policy{
-		"delete without because":    {Namespaces: map[string]kube.Rule{"shop": {Action: kube.Delete}}},
-		"default without because":   {Default: kube.Rule{Action: kube.Delete}},
+		"delete without a reason":   {Namespaces: map[string]kube.Rule{"shop": {Action: kube.Delete}}},
+		"default without a reason":  {Default: kube.Rule{Action: kube.Delete}},
 		"unknown action":            {Namespaces: map[string]kube.Rule{"shop": {Action: "force"}}},
 		"negative grace":            {GraceSeconds: seconds(-1)},
 		"grace that frees the name": {GraceSeconds: seconds(0)},
@@ -341,7 +341,7 @@ func TestFencedDriverStops(t *testing.T) {
 }
 
 func unavailableError(verb, name string) error {
-	return lifecycle.Errorf(lifecycle.Unavailable, "toy", "", "%s %s: connection refused", verb, name)
+	return lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "%s %s: connection refused", verb, name)
 }
 
 func TestServerAwayInTheMiddle(t *testing.T) {
@@ -449,7 +449,7 @@ func TestLostAnswers(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(5)...)
 		c.ends = 20 * time.Second
 		c.after = func(verb, name string) error {
-			return lifecycle.Errorf(lifecycle.Unknown, "toy", "", "%s %s: the connection broke", verb, name)
+			return lifecycle.OpErrorf(lifecycle.Unknown, "toy", "%s %s: the connection broke", verb, name)
 		}
 		require.NoError(t, kube.Drain(t.Context(), c, here))
 		require.Empty(t, c.remainingPodNames())
@@ -479,7 +479,7 @@ func TestRefusedByTheServer(t *testing.T) {
 					c.ends = time.Hour
 					c.before = func(v, name string) error {
 						if v == verb && c.countCalls("patch") < 2 {
-							return lifecycle.Errorf(kind, "toy", "", "no %s for you", verb)
+							return lifecycle.OpErrorf(kind, "toy", "no %s for you", verb)
 						}
 						return nil
 					}

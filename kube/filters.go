@@ -100,7 +100,7 @@ func refusedPodsError(pods []PodForecast) error {
 	for _, f := range pods {
 		text = append(text, fmt.Sprintf("%s: %s", formatPodAndOwner(f.Pod, f.Owner), f.Reason))
 	}
-	return lifecycle.Errorf(lifecycle.Precondition, "", "", "not drained (nothing was changed), because of %d of its pods: %s", len(pods), strings.Join(text, "; "))
+	return lifecycle.Precondition.Errorf("not drained (nothing was changed), because of %d of its pods: %s", len(pods), strings.Join(text, "; "))
 }
 
 func formatPodAndOwner(pod PodRef, owner string) string {

@@ -36,11 +36,11 @@ func (i Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error
 func (i Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	const op = "kube.Inventory.Nodes"
 	if i.API == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the kube.API is nil: set one, such as kubeclient.New(…)")
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the kube.API is nil: set one, such as kubeclient.New(…)")
 	}
 	all, err := i.API.Nodes(ctx)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, op, "")
+		return nil, lifecycle.WrapOp(err, op)
 	}
 	var nodes []lifecycle.Node
 	for _, n := range all {

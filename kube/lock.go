@@ -47,7 +47,7 @@ func Lock(ctx context.Context, api API, name string, h LockHolder) (LockHolder, 
 	case kind == lifecycle.Unknown:
 		err = createErr
 	case err == nil:
-		err = lifecycle.Errorf(lifecycle.Unavailable, "", "", "lock %s has just been released: try again", name)
+		err = lifecycle.Unavailable.Errorf("lock %s has just been released: try again", name)
 	}
 	return holder, lifecycle.Wrap(err, op, h.Node)
 }
@@ -56,7 +56,7 @@ func Lock(ctx context.Context, api API, name string, h LockHolder) (LockHolder, 
 // Errors: Invalid without a name, and those of the API.
 func LockedBy(ctx context.Context, api Objects, name string) (LockHolder, error) {
 	holder, _, err := readLock(ctx, api, name)
-	return holder, lifecycle.Wrap(err, "kube.LockedBy", "")
+	return holder, lifecycle.WrapOp(err, "kube.LockedBy")
 }
 
 // Unlock releases the named lock if owner holds it, and verifies the result. Unlock changes nothing
@@ -68,7 +68,7 @@ func Unlock(ctx context.Context, api API, name, owner string) error {
 	const op = "kube.Unlock"
 	holder, uid, err := readLock(ctx, api, name)
 	if err != nil || uid == "" || holder.Owner != owner {
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
 	_, deleteErr := callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, api.DeleteObject(ctx, leaseQuery(LockNamespace, name), uid)
@@ -76,7 +76,7 @@ func Unlock(ctx context.Context, api API, name, owner string) error {
 	_, current, err := readLock(ctx, api, name)
 	if err == nil && current == uid {
 		err = cmp.Or[error](deleteErr,
-			lifecycle.Errorf(lifecycle.Unavailable, "", "", "lock %s still exists after its deletion: try again", name))
+			lifecycle.Unavailable.Errorf("lock %s still exists after its deletion: try again", name))
 	}
 	return lifecycle.Wrap(err, op, holder.Node)
 }
@@ -99,7 +99,7 @@ func createLock(ctx context.Context, api ObjectWriter, name string, h LockHolder
 // readLock returns zero values if the lock is free. A Lease without a holder counts as locked.
 func readLock(ctx context.Context, api Objects, name string) (holder LockHolder, uid string, err error) {
 	if api == nil || name == "" {
-		return holder, "", lifecycle.Errorf(lifecycle.Invalid, "", "", "a lock needs a kube.API and a name: set both")
+		return holder, "", lifecycle.Invalid.Errorf("a lock needs a kube.API and a name: set both")
 	}
 	meta, spec, err := readLease(ctx, api, LockNamespace, name)
 	if err != nil {
@@ -120,7 +120,7 @@ func LastHeartbeat(ctx context.Context, api Objects, node string) (time.Time, er
 	}
 	_, spec, err := readLease(ctx, api, "kube-node-lease", node)
 	if err == nil && spec.Renewed.IsZero() {
-		err = lifecycle.Errorf(lifecycle.NotFound, "", "", "the node's Lease was never renewed: check its kubelet")
+		err = lifecycle.NotFound.Errorf("the node's Lease was never renewed: check its kubelet")
 	}
 	return spec.Renewed, lifecycle.Wrap(err, op, node)
 }

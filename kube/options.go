@@ -123,7 +123,7 @@ func validateArgs(op string, api any, node string) error {
 		return lifecycle.Errorf(lifecycle.Invalid, op, node, "the kube.API is nil: set one, such as kubeclient.New(…)")
 	}
 	if lifecycle.CheckName(node) != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not the name of a node: want a DNS name such as ncn-w001", node)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%q is not the name of a node: want a DNS name such as ncn-w001", node)
 	}
 	return nil
 }

@@ -21,8 +21,8 @@ type Policy struct {
 // Rule is the part of a [Policy] for one namespace.
 type Rule struct {
 	Action Action `json:"action,omitempty"`
-	// Reason records who permits the action, and why. The action Delete requires a Reason. Its JSON key is "because".
-	Reason string `json:"because,omitempty"`
+	// Reason records who permits the action, and why. The action Delete requires a Reason.
+	Reason string `json:"reason,omitempty"`
 }
 
 // Action selects how a drain treats the pods of a namespace.
@@ -60,15 +60,15 @@ func (p Policy) gracePeriod() *time.Duration {
 func (p Policy) Validate() error {
 	const op = "kube.Policy"
 	if p.GraceSeconds != nil && *p.GraceSeconds < 1 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "",
+		return lifecycle.OpErrorf(lifecycle.Invalid, op,
 			"graceSeconds is %d: want 1 or more (a grace period of 0 frees a pod's name while its containers still run)", *p.GraceSeconds)
 	}
 	if err := p.Default.validate("the default rule"); err != nil {
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
 	for _, ns := range sortedKeys(p.Namespaces) {
 		if err := p.Namespaces[ns].validate("the rule of namespace " + ns); err != nil {
-			return lifecycle.Wrap(err, op, "")
+			return lifecycle.WrapOp(err, op)
 		}
 	}
 	return nil
@@ -77,7 +77,7 @@ func (p Policy) Validate() error {
 func (r Rule) validate(whose string) error {
 	switch {
 	case r.Action == Delete && r.Reason == "":
-		return fmt.Errorf("%s deletes pods in spite of their disruption budgets: give the reason in because: %w", whose, lifecycle.Invalid)
+		return fmt.Errorf("%s deletes pods in spite of their disruption budgets: set reason: %w", whose, lifecycle.Invalid)
 	case r.Action != Wait && r.Action != Skip && r.Action != Delete:
 		return fmt.Errorf("%s has the action %q: want none, skip or delete: %w", whose, r.Action, lifecycle.Invalid)
 	}

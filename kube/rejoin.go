@@ -66,7 +66,7 @@ func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o optio
 	defer cancel()
 	return updateNode(ctx, api, m.Node, o, func(n Node) (*NodePatch, error) {
 		if n.UID == m.UID {
-			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", reasonOldNodeExists)
+			return nil, lifecycle.Unavailable.Errorf(reasonOldNodeExists)
 		}
 		p, lacks := m.buildRestorePatch(n)
 		if len(lacks) == 0 {

@@ -216,12 +216,12 @@ func TestRemoveErrors(t *testing.T) {
 		require.NoError(t, err)
 		require.True(t, ok, "nothing was removed: any registration will do")
 
-		c.before = failOnVerb("delete-node", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
+		c.before = failOnVerb("delete-node", lifecycle.OpErrorf(lifecycle.Denied, "toy", "no"))
 		require.ErrorIs(t, kube.RemoveNode(t.Context(), c, m), lifecycle.Denied)
 		c.before = unavailableError
 		require.ErrorIs(t, kube.RemoveNode(t.Context(), c, m), lifecycle.Timeout)
 		c.before, c.calls = nil, nil
-		c.after = failOnVerb("delete-node", lifecycle.Errorf(lifecycle.Unknown, "toy", "", "the connection broke"))
+		c.after = failOnVerb("delete-node", lifecycle.OpErrorf(lifecycle.Unknown, "toy", "the connection broke"))
 		require.NoError(t, kube.RemoveNode(t.Context(), c, m))
 		require.Equal(t, 1, c.countCalls("delete-node"), "I9: looked at, not sent again")
 
@@ -229,7 +229,7 @@ func TestRemoveErrors(t *testing.T) {
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "its kubelet has not registered it yet")
 		registerNode(c, "True")
-		c.before = failOnVerb("patch", lifecycle.Errorf(lifecycle.Denied, "toy", "", "no"))
+		c.before = failOnVerb("patch", lifecycle.OpErrorf(lifecycle.Denied, "toy", "no"))
 		m.Cordoned = true
 		require.ErrorIs(t, kube.Rejoin(t.Context(), c, m), lifecycle.Denied)
 	})

@@ -86,8 +86,7 @@ func checkNoStatefulSetPods(ctx context.Context, api Pods, node string, o option
 	if lifecycle.KindOf(why).Temporary() {
 		kind = lifecycle.Unavailable
 	}
-	return lifecycle.Errorf(kind, "", "",
-		"not removed: duplicates of %s would be started, and %w; drain the node first, or turn the machine off and prove it (WithPowerOffProof)",
+	return kind.Errorf("not removed: duplicates of %s would be started, and %w; drain the node first, or turn the machine off and prove it (WithPowerOffProof)",
 		strings.Join(pods, ", "), why)
 }
 

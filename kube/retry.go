@@ -74,7 +74,7 @@ func lastServerError(ctx context.Context, last, err error) error {
 
 // contextEndedError returns the error when the context has ended while the server was failing.
 func contextEndedError(ctx context.Context, last error) error {
-	return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "%w; the server's last answer: %w", ctx.Err(), last)
+	return lifecycle.KindOf(ctx.Err()).Errorf("%w; the server's last answer: %w", ctx.Err(), last)
 }
 
 // updateNode reads the node, calls f for a patch, and applies the patch. After a Conflict or a lost response, updateNode starts again. f returns nil when nothing is left to change.

@@ -172,7 +172,7 @@ func (c *stubAPI) beginCall(ctx context.Context, verb, name string) error {
 	before := c.before
 	c.mu.Unlock()
 	if err := ctx.Err(); err != nil {
-		return lifecycle.Wrap(err, "toy", "")
+		return lifecycle.WrapOp(err, "toy")
 	}
 	if before != nil {
 		return before(verb, name)
@@ -191,7 +191,7 @@ func (c *stubAPI) endCall(verb, name string) error {
 }
 
 func notFoundError(name string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "toy", "", "%s is not there", name)
+	return lifecycle.OpErrorf(lifecycle.NotFound, "toy", "%s is not there", name)
 }
 
 func (c *stubAPI) Node(ctx context.Context, name string) (kube.Node, error) {
@@ -345,7 +345,7 @@ func (c *stubAPI) Evict(ctx context.Context, r kube.PodRef, grace *time.Duration
 		select {
 		case <-time.After(c.latency):
 		case <-ctx.Done():
-			return lifecycle.Wrap(ctx.Err(), "toy", "")
+			return lifecycle.WrapOp(ctx.Err(), "toy")
 		}
 	}
 	if err := c.evictPod(r); err != nil {
@@ -408,7 +408,7 @@ func (c *stubAPI) findPod(r kube.PodRef) (*kube.Pod, error) {
 	case p == nil:
 		return nil, notFoundError(r.String())
 	case r.UID != "" && r.UID != p.UID:
-		return nil, lifecycle.Errorf(lifecycle.Conflict, "toy", "", "%s has another UID", r)
+		return nil, lifecycle.OpErrorf(lifecycle.Conflict, "toy", "%s has another UID", r)
 	}
 	return p, nil
 }

@@ -11,11 +11,11 @@ func UnavailableNodes(api Nodes) func(context.Context) ([]lifecycle.Outage, erro
 	const op = "kube.UnavailableNodes"
 	return func(ctx context.Context) ([]lifecycle.Outage, error) {
 		if api == nil {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "the kube.API is nil: set one, such as kubeclient.New(…)")
+			return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the kube.API is nil: set one, such as kubeclient.New(…)")
 		}
 		nodes, err := callWithTimeout(ctx, api.Nodes)
 		if err != nil {
-			return nil, lifecycle.Wrap(err, op, "")
+			return nil, lifecycle.WrapOp(err, op)
 		}
 		return Outages(nodes), nil
 	}

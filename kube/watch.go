@@ -152,7 +152,7 @@ func (d *drainer) checkStillCordoned(ctx context.Context) (bool, error) {
 	if n.UID != d.cordonedNode.UID {
 		why = "the Node was deleted, and its machine has registered again,"
 	}
-	return false, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s during the drain: find out why, and drain the node again", why)
+	return false, lifecycle.Precondition.Errorf("%s during the drain: find out why, and drain the node again", why)
 }
 
 // reconcilePodList applies a live list: pods that the list lacks are gone, and pods that should be terminating but are not are evicted again.

@@ -50,7 +50,7 @@ func (t sessionRun) unpackPlugins() error {
 			continue
 		}
 		if err := t.unpackProgram(a.Plugin); err != nil {
-			return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "cannot extract the plug-in %s from the session's archives: %w", a.Plugin, err)
+			return lifecycle.KindOf(err).Errorf("cannot extract the plug-in %s from the session's archives: %w", a.Plugin, err)
 		}
 	}
 	return nil
@@ -66,10 +66,10 @@ func (t sessionRun) unpackProgram(name string) error {
 		case err == nil:
 			return nil
 		case !errors.Is(err, fs.ErrNotExist):
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s: %w", d.name, err)
+			return lifecycle.Invalid.Errorf("%s: %w", d.name, err)
 		}
 	}
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "no archive with a pinned SHA-256 has an executable file of that name")
+	return lifecycle.NotFound.Errorf("no archive with a pinned SHA-256 has an executable file of that name")
 }
 
 // extractExecutable atomically writes the named executable file, from any directory of the archive, into a directory.
@@ -95,7 +95,7 @@ func extractExecutable(archive, name, into string) error {
 			continue
 		}
 		if h.Size > maxProgramBytes {
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has %d bytes: a plug-in may have %d", name, h.Size, maxProgramBytes)
+			return lifecycle.Invalid.Errorf("%s has %d bytes: a plug-in may have %d", name, h.Size, maxProgramBytes)
 		}
 		return writeProgram(r, filepath.Join(into, name))
 	}

@@ -149,14 +149,14 @@ func (c commandAction) waitForAttempt(ctx context.Context, mayRestart bool) (a s
 		case errors.Is(err, lifecycle.Unknown):
 			return false, "the connection was lost", nil
 		case err != nil && mayRestart:
-			return false, "", lifecycle.Errorf(lifecycle.Unavailable, "", "", "the host may be restarting: %w", err)
+			return false, "", lifecycle.Unavailable.Errorf("the host may be restarting: %w", err)
 		case err != nil:
 			return false, "", err
 		}
 		var running bool
 		head, output, _ := strings.Cut(string(out.Stdout), "\n")
 		if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
-			return false, "", lifecycle.Errorf(lifecycle.Unknown, "", "", "the record %.80q is damaged: look at %s", head, c.pluginDir())
+			return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: look at %s", head, c.pluginDir())
 		}
 		a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
 		return !running, "the script still runs", nil
@@ -208,7 +208,7 @@ func (c commandAction) requireCheck(ctx context.Context, restarted bool) error {
 	return lifecycle.Wait(ctx, "the check of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
 		passed, why, err := c.runCheck(ctx)
 		if err == nil && !passed && (!restarted || time.Since(began) > checkTimeout) {
-			err = lifecycle.Errorf(lifecycle.Internal, "", "", "%s", why)
+			err = lifecycle.Internal.Errorf("%s", why)
 		}
 		return passed, why, err
 	})

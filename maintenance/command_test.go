@@ -68,7 +68,7 @@ func (s *localShellRunner) Run(ctx context.Context, node lifecycle.Node, cmd lif
 	select {
 	case err = <-ended:
 	case <-ctx.Done():
-		return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "", "", "the connection ended: %w", ctx.Err())
+		return lifecycle.Result{}, lifecycle.Unknown.Errorf("the connection ended: %w", ctx.Err())
 	}
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
 		err = &lifecycle.Error{Kind: lifecycle.Internal, Err: &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode()}}

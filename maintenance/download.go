@@ -44,7 +44,7 @@ type download struct {
 
 func parseDownload(text string) (d download, err error) {
 	invalid := func(why string) (download, error) { // the URL may hold a password
-		return download{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "a download %s", why)
+		return download{}, lifecycle.Invalid.Errorf("a download %s", why)
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Host == "" || u.Scheme != "https" && u.Scheme != "http" {
@@ -72,7 +72,7 @@ func parseDownload(text string) (d download, err error) {
 
 func (c Config) checkDownloads(list []string) error {
 	if len(list) > 0 && (c.Source == nil || c.DownloadDir == "") {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "this program does not support downloads; configure a folder and a source for them")
+		return lifecycle.Invalid.Errorf("this program does not support downloads; configure a folder and a source for them")
 	}
 	seen := map[string]bool{}
 	for _, text := range list {
@@ -81,7 +81,7 @@ func (c Config) checkDownloads(list []string) error {
 			return err
 		}
 		if seen[d.name] {
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "two downloads have the name %q: rename one", d.name)
+			return lifecycle.Invalid.Errorf("two downloads have the name %q: rename one", d.name)
 		}
 		seen[d.name] = true
 	}

@@ -123,7 +123,7 @@ func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts,
 		}
 	}
 	if !reflect.ValueOf(spec.Policy).IsZero() {
-		return f, lifecycle.Invalid.Errorf("the session's %s has a policy; leave it out, and set the width", spec.Op)
+		return f, lifecycle.Invalid.Errorf("the session's %s has a policy; leave it out, and set MaxConcurrent", spec.Op)
 	}
 	spec.Hosts = m.Hosts
 	return f, spec.Check()

@@ -45,12 +45,12 @@ func formatKeyValueLines(entries map[string]any) ([]string, error) {
 		if !isText {
 			text, err := json.Marshal(entries[key])
 			if err != nil {
-				return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the metadata %q cannot be written as JSON: %w", key, err)
+				return nil, lifecycle.Invalid.Errorf("the metadata %q cannot be written as JSON: %w", key, err)
 			}
 			value = string(text)
 		}
 		if strings.ContainsAny(key, "=\n\x00") || strings.ContainsAny(value, "\n\x00") {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the metadata %q cannot be one line key=value", key)
+			return nil, lifecycle.Invalid.Errorf("the metadata %q cannot be one line key=value", key)
 		}
 		all = append(all, key+"="+value)
 	}
@@ -86,7 +86,7 @@ type programInput struct {
 func (t Task) encodeProgramInput(do string) ([]byte, error) {
 	text, err := json.Marshal(programInput{Do: do, Key: t.idempotencyKey(), Session: t.Session, Host: t.Host.Name, Action: t.Action, Metadata: t.Metadata, Folder: t.DownloadDir})
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", t.Host.Name, "the metadata cannot be written as JSON: %w", err)
+		return nil, lifecycle.WrapHost(lifecycle.Invalid.Errorf("the metadata cannot be written as JSON: %w", err), t.Host.Name)
 	}
 	return text, nil
 }

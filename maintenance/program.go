@@ -52,7 +52,7 @@ func Program(path string, args ...string) Plugin {
 			}
 			var answer struct{ Done *bool }
 			if err := json.Unmarshal(out, &answer); err != nil || answer.Done == nil {
-				return false, lifecycle.Errorf(lifecycle.Internal, "maintenance.Program", "", `%s was asked to check, and printed %s: want {"done": true} or `+
+				return false, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Program", `%s was asked to check, and printed %s: want {"done": true} or `+
 					`{"done": false}`, path, quoteOutputTail(out))
 			}
 			return *answer.Done, nil
@@ -106,11 +106,11 @@ func runProgramOnce(ctx context.Context, input []byte, path string, args []strin
 	case err == nil:
 		return stdout.kept, nil
 	case ctx.Err() != nil:
-		return nil, lifecycle.Errorf(lifecycle.Unknown, "maintenance.Program", "", "%s was killed before it ended: %w", path, context.Cause(ctx))
+		return nil, lifecycle.OpErrorf(lifecycle.Unknown, "maintenance.Program", "%s was killed before it ended: %w", path, context.Cause(ctx))
 	case errors.As(err, &exit):
-		return nil, lifecycle.Errorf(lifecycle.Internal, "maintenance.Program", "", "%s ended with %s: %s", path, exit, quoteOutputTail(stderr.kept))
+		return nil, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Program", "%s ended with %s: %s", path, exit, quoteOutputTail(stderr.kept))
 	}
-	return nil, lifecycle.Errorf(lifecycle.Invalid, "maintenance.Program", "", "%s cannot be run: %w", path, err)
+	return nil, lifecycle.OpErrorf(lifecycle.Invalid, "maintenance.Program", "%s cannot be run: %w", path, err)
 }
 
 // killGroupScript reads the ID of a process group, and kills the group if its input ends without a second line.

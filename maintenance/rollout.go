@@ -42,14 +42,14 @@ func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rol
 func (c Config) checkRegistered(m Session) error {
 	for _, a := range m.Actions {
 		if _, known := c.Plugins[a.Plugin]; !known && !c.allowsArchivePlugin(m, a.Plugin) {
-			return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program has no plug-in %q", a.Plugin)
+			return lifecycle.NotFound.Errorf("this program has no plug-in %q", a.Plugin)
 		}
 	}
 	if _, known := c.Workflows[m.Workflow]; !known && m.Workflow != defaultWorkflow {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program has no workflow %q", m.Workflow)
+		return lifecycle.NotFound.Errorf("this program has no workflow %q", m.Workflow)
 	}
 	if len(m.Download) > 0 && c.Source == nil {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "this program does not support downloads")
+		return lifecycle.NotFound.Errorf("this program does not support downloads")
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func (t sessionRun) restorePlan(ctx context.Context, kind string, args, facts js
 	}
 	var which string
 	if err := json.Unmarshal(args, &which); err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Internal, "maintenance.Make", "", "the record of the run is damaged: %w", err)
+		return nil, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Make", "the record of the run is damaged: %w", err)
 	}
 	return t.planActions(which)
 }

@@ -60,7 +60,7 @@ func (t *Time) UnmarshalJSON(text []byte) error {
 			return nil
 		}
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "invalid time %.40q: want 2018-02-28 06:06:03 (UTC) or RFC 3339", s)
+	return lifecycle.Invalid.Errorf("invalid time %.40q: want 2018-02-28 06:06:03 (UTC) or RFC 3339", s)
 }
 
 // Merge replaces the fields that a JSON object has, and keeps the others. Unknown fields are [lifecycle.Invalid].
@@ -68,36 +68,36 @@ func (s *Session) Merge(body []byte) error {
 	const op = "maintenance.Session.Merge"
 	var change map[string]json.RawMessage
 	if err := json.Unmarshal(body, &change); err != nil || change == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the body is not a JSON object")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the body is not a JSON object")
 	}
 	now, err := json.Marshal(s)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the session cannot be written as JSON: %w", err)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the session cannot be written as JSON: %w", err)
 	}
 	all := map[string]json.RawMessage{}
 	if err := json.Unmarshal(now, &all); err != nil {
-		return lifecycle.Errorf(lifecycle.Internal, op, "", "%w", err)
+		return lifecycle.OpErrorf(lifecycle.Internal, op, "%w", err)
 	}
 	for field, value := range change {
 		if _, known := all[field]; !known {
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "a session has no field %.40q", field)
+			return lifecycle.OpErrorf(lifecycle.Invalid, op, "a session has no field %.40q", field)
 		}
 		all[field] = value
 	}
 	merged, err := json.Marshal(all)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%w", err)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%w", err)
 	}
 	var next Session
 	d := newNumberDecoder(merged)
 	d.DisallowUnknownFields()
 	err = d.Decode(&next)
 	if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the field %s has the wrong type: found %s, want %s",
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the field %s has the wrong type: found %s, want %s",
 			wrong.Field, strings.Replace(wrong.Value, "array", "list", 1), jsonTypeName(wrong.Type))
 	}
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%w", err)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%w", err)
 	}
 	*s = next
 	return nil
@@ -236,7 +236,7 @@ func (c Config) findNodes(ctx context.Context, names []string) ([]lifecycle.Node
 // findNode looks up a host. Only the inventory decides which names refer to a host: a host of another cluster can have the same first label as one of ours.
 func (c Config) findNode(ctx context.Context, name string) (lifecycle.Node, error) {
 	if lifecycle.CheckName(name) != nil {
-		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q is not the name of a host: want a DNS name such as ncn-w001", name)
+		return lifecycle.Node{}, lifecycle.Invalid.Errorf("%.100q is not the name of a host: want a DNS name such as ncn-w001", name)
 	}
 	return c.Site.Inventory.Node(ctx, name)
 }

@@ -170,7 +170,7 @@ func TestDrainRefused(t *testing.T) {
 			k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "user", Name: "cache", Replicas: 1, EmptyDirs: []string{"scratch"}, On: []string{"ncn-w001"}})
 		}, "ncn-w001", ncn.DrainArgs{}, lifecycle.Precondition, "scratch"},
 		"a policy that deletes without saying why": {nil, "ncn-w001",
-			ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Delete}}}, lifecycle.Invalid, "because"},
+			ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Delete}}}, lifecycle.Invalid, "set reason"},
 		"a negative deadline": {nil, "ncn-w001", ncn.DrainArgs{Seconds: -1}, lifecycle.Invalid, "-1"},
 		"a storage node":      {nil, "ncn-s001", ncn.DrainArgs{}, lifecycle.Precondition, "storage"},
 		"an unknown node":     {nil, "ncn-w009", ncn.DrainArgs{}, lifecycle.NotFound, "ncn-w009"},

@@ -140,7 +140,7 @@ func TestConnectionCutInTheMiddleOfAWipe(t *testing.T) {
 			if c.Name == "ncn.wipe-start" {
 				first.Kill()
 				cancel()
-				return lifecycle.Errorf(lifecycle.Unknown, "test", "", "cut")
+				return lifecycle.OpErrorf(lifecycle.Unknown, "test", "cut")
 			}
 			return nil
 		})
@@ -163,7 +163,7 @@ func TestJournalFull(t *testing.T) {
 		full := true
 		w.Journal().OnAppend(func(before bool, _ lifecycle.Lease, r lifecycle.Record) error {
 			if before && full && r.Step == "wipe" {
-				return lifecycle.Errorf(lifecycle.Unavailable, "test", "", "no space left on device")
+				return lifecycle.OpErrorf(lifecycle.Unavailable, "test", "no space left on device")
 			}
 			return nil
 		})
@@ -288,14 +288,14 @@ type failOnceJournal struct {
 
 func (j *failOnceJournal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	if j.reads.Add(1) == j.fails.Load() {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "etcd: leader changed")
+		return nil, lifecycle.OpErrorf(lifecycle.Unavailable, "journal", "etcd: leader changed")
 	}
 	return j.Memory.Records(ctx, run)
 }
 
 func (j *failOnceJournal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 	if j.reads.Add(1) == j.fails.Load() {
-		return lifecycle.Errorf(lifecycle.Unavailable, "journal", "", "etcd: leader changed")
+		return lifecycle.OpErrorf(lifecycle.Unavailable, "journal", "etcd: leader changed")
 	}
 	return j.Memory.CheckLease(ctx, lease)
 }

@@ -92,7 +92,7 @@ func TestRebuildAfterHalfARestore(t *testing.T) {
 				return nil
 			}
 			require.NoError(t, m.Remove(key))
-			return lifecycle.Errorf(lifecycle.Denied, "", "", "the restore was killed")
+			return lifecycle.Denied.Errorf("the restore was killed")
 		})
 		require.ErrorContains(t, ncn.Rebuild(t.Context(), h, ncn.Worker, ncn.Paths("/etc/cray")), "the restore was killed")
 		w.OnCall(nil, nil)
@@ -126,7 +126,7 @@ func TestRebootThatInstallsNothingFails(t *testing.T) {
 		require.NoError(t, ncn.Wipe(t.Context(), drainByHand(t, w, h), ncn.Worker))
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "on" {
-				return lifecycle.Errorf(lifecycle.Denied, "", "", "the BMC refuses")
+				return lifecycle.Denied.Errorf("the BMC refuses")
 			}
 			return nil
 		}, nil)

@@ -125,7 +125,7 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, e
 	b := batch{site: site, spec: spec, hooks: h}
 	for _, node := range nodes {
 		if err := b.checkNode(node, nodes[0]); err != nil {
-			return batch{}, lifecycle.Wrap(err, "", node.Name)
+			return batch{}, lifecycle.WrapHost(err, node.Name)
 		}
 		b.members = append(b.members, batchMember{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
 	}
@@ -177,7 +177,7 @@ func (b batch) checkNode(node, first lifecycle.Node) error {
 	switch {
 	case op == OpUpgrade:
 	case b.spec.Policy.MaxConcurrent > 1 && op.needsSpareCapacity() && b.spec.Force == "" && node.Role != lifecycle.Worker:
-		return lifecycle.Invalid.Errorf("the width is %d, and one %s at a time can be out of service: set it to 1",
+		return lifecycle.Invalid.Errorf("maxConcurrent is %d, but only one %s at a time can be out of service: set it to 1",
 			b.spec.Policy.MaxConcurrent, node.Role)
 	case b.spec.Image != nil && isStorage != (first.Role == lifecycle.Storage):
 		return lifecycle.Invalid.Errorf("the node is a %s node, and cannot boot the image of the %s node %s; "+

@@ -37,9 +37,9 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 	for _, node := range nodes {
 		if node.Role == lifecycle.Master && hasEtcdMember(ctx, s.Etcd, members) ||
 			slices.ContainsFunc(namesOfHost(ctx, node.Name, node.Addr), isMemberHost) {
-			return lifecycle.Errorf(lifecycle.Precondition, "", node.Name, "the journal's own etcd has a member on this node, "+
+			return lifecycle.WrapHost(lifecycle.Precondition.Errorf("the journal's own etcd has a member on this node, "+
 				"so a run could not finish after a second failure; keep the journal in an etcd outside the managed nodes, "+
-				"or stop the other controllers and run this operation with a journal directory")
+				"or stop the other controllers and run this operation with a journal directory"), node.Name)
 		}
 	}
 	return nil

@@ -244,10 +244,10 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	const op = "ncn.Out"
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
-		return nil, lifecycle.Wrap(err, op, "")
+		return nil, lifecycle.WrapOp(err, op)
 	}
 	out, err := s.listOutages(ctx)
-	return out, lifecycle.Wrap(err, op, "")
+	return out, lifecycle.WrapOp(err, op)
 }
 
 const notInKubernetes = "not in Kubernetes"

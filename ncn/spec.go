@@ -160,8 +160,8 @@ func (s Spec) checkImages() error {
 func (s Spec) checkPolicy() error {
 	p := s.Policy
 	if s.Op == OpUpgrade && (p.Serial || len(p.After) > 0 || p.MaxPerGroup != 0 || len(p.MaxByGroup) > 0) {
-		return lifecycle.Invalid.Errorf("an upgrade has its own order; leave serial, after, perGroup and groupWidth " +
-			"out of the policy, and set width")
+		return lifecycle.Invalid.Errorf("an upgrade has its own order; leave serial, after, maxPerGroup and maxByGroup " +
+			"out of the policy, and set maxConcurrent")
 	}
 	return p.Check()
 }

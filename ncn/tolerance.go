@@ -13,11 +13,11 @@ import (
 func CephTolerance(ctx context.Context, site *Site) (int, error) {
 	const op = "ncn.CephTolerance"
 	if err := site.requireTransports(viaInventory, viaExec); err != nil {
-		return 0, lifecycle.Wrap(err, op, "")
+		return 0, lifecycle.WrapOp(err, op)
 	}
 	nodes, err := site.Inventory.Nodes(ctx)
 	if err != nil {
-		return 0, lifecycle.Wrap(err, op, "")
+		return 0, lifecycle.WrapOp(err, op)
 	}
 	var hosts []string
 	for _, n := range nodes {
@@ -26,11 +26,11 @@ func CephTolerance(ctx context.Context, site *Site) (int, error) {
 		}
 	}
 	if hosts == nil {
-		return 0, lifecycle.Errorf(lifecycle.NotFound, op, "", "the inventory has no storage node")
+		return 0, lifecycle.OpErrorf(lifecycle.NotFound, op, "the inventory has no storage node")
 	}
 	t, err := site.cephTolerance(ctx, hosts)
 	if err != nil {
-		return 0, lifecycle.Wrap(err, op, "")
+		return 0, lifecycle.WrapOp(err, op)
 	}
 	return t.Now, nil
 }

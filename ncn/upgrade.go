@@ -55,7 +55,7 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 	}
 	jobs := job.New(site.Journal, newKind(site, options{hooks: o.hooks}))
 	jobs.PollInterval = site.PollInterval
-	return lifecycle.Wrap(jobs.With(append(site.runOptions(), o.run...)...).Run(ctx, o.spec), "ncn.Upgrade", "")
+	return lifecycle.WrapOp(jobs.With(append(site.runOptions(), o.run...)...).Run(ctx, o.spec), "ncn.Upgrade")
 }
 
 // Groups of an upgrade. ncn-m001 and each post-upgrade have a group of their own name.

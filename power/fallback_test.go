@@ -84,7 +84,7 @@ func failAlways(effect bool, kind lifecycle.Kind, ops ...powertest.Op) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		for _, op := range ops {
 			if c.Op == op {
-				return effect, lifecycle.Errorf(kind, "test", "", "%s of %s", kind, c.Op)
+				return effect, lifecycle.OpErrorf(kind, "test", "%s of %s", kind, c.Op)
 			}
 		}
 		return true, nil
@@ -177,7 +177,7 @@ func TestFallbackRemembers(t *testing.T) {
 		down := true
 		p := newChainFixture(newMachineOn(), func(_ context.Context, c powertest.Call) (bool, error) {
 			if down && c.Op != powertest.Boot {
-				return false, lifecycle.Errorf(lifecycle.Unavailable, "test", "", "down")
+				return false, lifecycle.OpErrorf(lifecycle.Unavailable, "test", "down")
 			}
 			return true, nil
 		}, nil)
@@ -230,7 +230,7 @@ func TestFallbackConforms(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &powertest.Machine{Delay: 3 * time.Second, OffFor: 2 * time.Second}
 		lame := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-			return false, lifecycle.Errorf(lifecycle.Invalid, "test", "", "not implemented")
+			return false, lifecycle.OpErrorf(lifecycle.Invalid, "test", "not implemented")
 		}}
 		powertest.Run(t, powertest.Harness{Controller: power.Fallback(lame, m), BMC: node, Wait: 20 * time.Second})
 	})

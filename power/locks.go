@@ -104,14 +104,14 @@ func AllowUnlisted(because string, names ...string) GuardOption {
 	return func(g *guard) {
 		g.allowUnlistedReason, g.unlistedNames, g.err = because, names, cmp.Or(g.err, requireReason("AllowUnlisted", because))
 		if len(names) == 0 {
-			g.err = cmp.Or(g.err, lifecycle.Errorf(lifecycle.Invalid, "power.Guard", "", "AllowUnlisted names no BMC: name the BMCs that may be unknown"))
+			g.err = cmp.Or(g.err, lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard", "AllowUnlisted names no BMC: name the BMCs that may be unknown"))
 		}
 	}
 }
 
 func requireReason(option, because string) error {
 	if strings.TrimSpace(because) == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, "power.Guard", "", "the reason of %s is empty: state why the override is needed", option)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard", "the reason of %s is empty: state why the override is needed", option)
 	}
 	return nil
 }

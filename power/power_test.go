@@ -26,7 +26,7 @@ type hook = func(ctx context.Context, c powertest.Call) (bool, error)
 func failFirstCalls(op powertest.Op, n int, effect bool, kind lifecycle.Kind) hook {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N <= n {
-			return effect, lifecycle.Errorf(kind, "test", "", "the %s failed as told", op)
+			return effect, lifecycle.OpErrorf(kind, "test", "the %s failed as told", op)
 		}
 		return true, nil
 	}
@@ -200,7 +200,7 @@ func TestCanceled(t *testing.T) {
 // controllerVariants returns Controllers for one machine, which must all behave alike.
 func controllerVariants(m *powertest.Machine) map[string]power.Controller {
 	deaf := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
-		return false, lifecycle.Errorf(lifecycle.Unavailable, "test", "", "no Redfish here")
+		return false, lifecycle.OpErrorf(lifecycle.Unavailable, "test", "no Redfish here")
 	}}
 	return map[string]power.Controller{"alone": m, "fallback": power.Fallback(deaf, m)}
 }
@@ -415,7 +415,7 @@ func TestDifferences(t *testing.T) {
 			powertest.Harness{LosesBoot: true}},
 		{"has no cycle and no soft-off", &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.Action == power.ActionCycle || c.Action == power.ActionSoftOff {
-				return false, lifecycle.Errorf(lifecycle.Invalid, "test", "", "0xcc")
+				return false, lifecycle.OpErrorf(lifecycle.Invalid, "test", "0xcc")
 			}
 			return true, nil
 		}}, powertest.Harness{NoCycle: true, NoSoftOff: true}},
@@ -442,7 +442,7 @@ func newTransitioningMachine() *powertest.Machine {
 		case c.Op == powertest.Do:
 			looks.Store(2)
 		case c.Op == powertest.State && looks.Add(-1) >= 0:
-			return false, lifecycle.Errorf(lifecycle.Unavailable, "test", "", "PoweringOn")
+			return false, lifecycle.OpErrorf(lifecycle.Unavailable, "test", "PoweringOn")
 		}
 		return true, nil
 	}}
@@ -503,7 +503,7 @@ type singleCallerController struct {
 
 func (j *singleCallerController) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	if !j.busy.CompareAndSwap(false, true) {
-		return "", lifecycle.Errorf(lifecycle.Unavailable, "test", "", "no session left")
+		return "", lifecycle.OpErrorf(lifecycle.Unavailable, "test", "no session left")
 	}
 	defer j.busy.Store(false)
 	time.Sleep(time.Millisecond)

@@ -48,7 +48,7 @@ type failingIdentifier struct {
 }
 
 func (f failingIdentifier) SystemUUID(context.Context, power.BMC) (string, error) {
-	return "", lifecycle.Errorf(f.kind, "test", "", "injected")
+	return "", lifecycle.OpErrorf(f.kind, "test", "injected")
 }
 
 // lockedEverywhere reports every BMC as locked.

@@ -38,7 +38,7 @@ func New(store backup.Store, cfg Config) *Store {
 
 func (s *Store) checkConfigured() error {
 	if s.store == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the store passed to agecrypt.New is nil: pass one, such as s3store.New(…)")
+		return lifecycle.Invalid.Errorf("the store passed to agecrypt.New is nil: pass one, such as s3store.New(…)")
 	}
 	return nil
 }
@@ -50,7 +50,7 @@ func (s *Store) Get(ctx context.Context, key string) (io.ReadCloser, error) {
 	if err == nil {
 		r, err = s.store.Get(ctx, key)
 	}
-	return r, lifecycle.Wrap(err, "agecrypt.Get", "")
+	return r, lifecycle.WrapOp(err, "agecrypt.Get")
 }
 
 // List lists objects. Errors are those of the underlying store.
@@ -60,7 +60,7 @@ func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error
 	if err == nil {
 		objects, err = s.store.List(ctx, prefix)
 	}
-	return objects, lifecycle.Wrap(err, "agecrypt.List", "")
+	return objects, lifecycle.WrapOp(err, "agecrypt.List")
 }
 
 // Delete removes an object. Errors are those of the underlying store.
@@ -69,5 +69,5 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	if err == nil {
 		err = s.store.Delete(ctx, key)
 	}
-	return lifecycle.Wrap(err, "agecrypt.Delete", "")
+	return lifecycle.WrapOp(err, "agecrypt.Delete")
 }

@@ -47,7 +47,7 @@ func (w *stubCredentials) Credential(_ context.Context, name string) (lifecycle.
 	}
 	key, ok := w.keys[name]
 	if !ok {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "wallet", "", "no credential %q", name)
+		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "wallet", "no credential %q", name)
 	}
 	return lifecycle.Credential{Password: lifecycle.NewSecret(key)}, nil
 }
@@ -151,7 +151,7 @@ func TestOpenErrors(t *testing.T) {
 	recipients := []string{public}
 	_, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: recipients}), prefix, info, writeTar)
 	require.NoError(t, err)
-	down := lifecycle.Errorf(lifecycle.Unavailable, "vault", "", "sealed")
+	down := lifecycle.OpErrorf(lifecycle.Unavailable, "vault", "sealed")
 	tests := map[string]struct {
 		keys     lifecycle.Credentials
 		kind     lifecycle.Kind // "": it opens
@@ -238,7 +238,7 @@ func TestNeverPlain(t *testing.T) {
 	for _, short := range []string{"", "age", "age-encryption.org/v2\n"} {
 		requireKind(t, lifecycle.Precondition, store.Put(t.Context(), archiveKey, strings.NewReader(short)))
 	}
-	broken := lifecycle.Errorf(lifecycle.Unavailable, "ssh", "", "gone")
+	broken := lifecycle.OpErrorf(lifecycle.Unavailable, "ssh", "gone")
 	requireKind(t, lifecycle.Unavailable, store.Put(t.Context(), archiveKey, errorReader{broken}))
 	objects, err := disk.List(t.Context(), "")
 	require.NoError(t, err)

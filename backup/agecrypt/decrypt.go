@@ -19,15 +19,14 @@ import (
 func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	plain, err := s.decryptReader(ctx, r, sealing)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "agecrypt.Open", "")
+		return nil, lifecycle.WrapOp(err, "agecrypt.Open")
 	}
 	return plain, nil
 }
 
 func (s *Store) decryptReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	if sealing.Algorithm != Algorithm {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"the archive is sealed with %.100q, but this store supports only %s: use the store that made it", sealing.Algorithm, Algorithm)
+		return nil, lifecycle.Precondition.Errorf("the archive is sealed with %.100q, but this store supports only %s: use the store that made it", sealing.Algorithm, Algorithm)
 	}
 	identities, err := s.loadIdentities(ctx)
 	if err != nil {
@@ -35,19 +34,18 @@ func (s *Store) decryptReader(ctx context.Context, r io.Reader, sealing backup.S
 	}
 	plain, err := age.Decrypt(r, identities...)
 	if none := new(age.NoIdentityMatchError); errors.As(err, &none) {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"none of the %d identities in the credential %q decrypts the archive, which is sealed for %s: add a matching private key",
+		return nil, lifecycle.Precondition.Errorf("none of the %d identities in the credential %q decrypts the archive, which is sealed for %s: add a matching private key",
 			len(identities), s.cfg.Name, strings.Join(sealing.Recipients, ", "))
 	}
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "the archive is not sealed as the manifest says: %w", err)
+		return nil, lifecycle.Precondition.Errorf("the archive is not sealed as the manifest says: %w", err)
 	}
 	return plain, nil
 }
 
 func (s *Store) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	if s.cfg.Identities == nil {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "agecrypt.Config.Identities is nil: set the source of the private keys")
+		return nil, lifecycle.NotFound.Errorf("agecrypt.Config.Identities is nil: set the source of the private keys")
 	}
 	c, err := s.cfg.Identities.Credential(ctx, s.cfg.Name)
 	if err != nil {
@@ -55,8 +53,7 @@ func (s *Store) loadIdentities(ctx context.Context) ([]age.Identity, error) {
 	}
 	all, err := age.ParseIdentities(strings.NewReader(c.Password.Reveal()))
 	if err != nil { // do not include err, which might quote a part of the key
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			`the password of the credential %q is not an age identity: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
+		return nil, lifecycle.Invalid.Errorf(`the password of the credential %q is not an age identity: want a line "AGE-SECRET-KEY-1…", as age-keygen prints it`,
 			s.cfg.Name)
 	}
 	return all, nil

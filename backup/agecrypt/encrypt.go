@@ -27,38 +27,35 @@ func Fingerprint(recipient string) string {
 func (s *Store) Seal(_ context.Context, w io.Writer) (io.WriteCloser, backup.Sealing, error) {
 	recipients, sealing, err := parseRecipients(s.cfg.Recipients)
 	if err != nil {
-		return nil, backup.Sealing{}, lifecycle.Wrap(err, "agecrypt.Seal", "")
+		return nil, backup.Sealing{}, lifecycle.WrapOp(err, "agecrypt.Seal")
 	}
 	out, err := age.Encrypt(w, recipients...)
-	return out, sealing, lifecycle.Wrap(err, "agecrypt.Seal", "")
+	return out, sealing, lifecycle.WrapOp(err, "agecrypt.Seal")
 }
 
 // CheckRecipients returns the Invalid error with which [Store.Seal] would refuse these public keys.
 func CheckRecipients(recipients []string) error {
 	_, _, err := parseRecipients(recipients)
-	return lifecycle.Wrap(err, "agecrypt.CheckRecipients", "")
+	return lifecycle.WrapOp(err, "agecrypt.CheckRecipients")
 }
 
 func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, error) {
 	sealing := backup.Sealing{Algorithm: Algorithm}
 	if len(recipients) == 0 {
-		return nil, sealing, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"Recipients is empty: add the public keys that may open the backup")
+		return nil, sealing, lifecycle.Invalid.Errorf("Recipients is empty: add the public keys that may open the backup")
 	}
 	var all []age.Recipient
 	for i, text := range recipients {
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
 		if err != nil || len(parsed) != 1 || strings.TrimSpace(text) != text {
 			// Show neither the text nor age's error, because the text may be a private key by mistake.
-			return nil, sealing, lifecycle.Errorf(lifecycle.Invalid, "", "",
-				`Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
+			return nil, sealing, lifecycle.Invalid.Errorf(`Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
 		}
 		all = append(all, parsed...)
 		sealing.Recipients = append(sealing.Recipients, Fingerprint(text))
 	}
 	if _, err := age.Encrypt(io.Discard, all...); err != nil {
-		return nil, sealing, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"Recipients are incompatible: use either hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)
+		return nil, sealing, lifecycle.Invalid.Errorf("Recipients are incompatible: use either hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)
 	}
 	return all, sealing, nil
 }

@@ -21,7 +21,7 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	if err == nil {
 		err = s.store.Put(ctx, key, r)
 	}
-	return lifecycle.Wrap(err, "agecrypt.Put", "")
+	return lifecycle.WrapOp(err, "agecrypt.Put")
 }
 
 // isArchive reports whether package backup keeps an archive under key.
@@ -53,9 +53,8 @@ func requireAgeHeader(r io.Reader) (io.Reader, error) {
 		return r, err // an error of the caller's reader
 	}
 	if string(head[:n]) != ageHeader {
-		return r, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"the archive is not encrypted, so nothing was stored: pass the store of agecrypt.New directly to package backup, or "+
-				"add the methods Seal and Open to the Store that wraps it")
+		return r, lifecycle.Precondition.Errorf("the archive is not encrypted, so nothing was stored: pass the store of agecrypt.New directly to package backup, or " +
+			"add the methods Seal and Open to the Store that wraps it")
 	}
 	return io.MultiReader(strings.NewReader(ageHeader), r), nil
 }

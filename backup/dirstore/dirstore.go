@@ -42,7 +42,7 @@ func (s *Store) validateKey(key string) error {
 
 func (s *Store) checkConfigured() error {
 	if s.dir == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "dirstore.Config.Dir is empty: name a directory")
+		return lifecycle.Invalid.Errorf("dirstore.Config.Dir is empty: name a directory")
 	}
 	return nil
 }
@@ -56,13 +56,11 @@ func (s *Store) classifyError(err error) error {
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
 		return err
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "",
-			"no space left in %s: remove old backups, or name another directory: %w", s.dir, err)
+		return lifecycle.Unavailable.Errorf("no space left in %s: remove old backups, or name another directory: %w", s.dir, err)
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Errorf(lifecycle.Denied, "", "",
-			"this user has no access to %s, or its file system lacks hard links: check both: %w", s.dir, err)
+		return lifecycle.Denied.Errorf("this user has no access to %s, or its file system lacks hard links: check both: %w", s.dir, err)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the directory %s cannot be used: check its disk: %w", s.dir, err)
+	return lifecycle.Unavailable.Errorf("the directory %s cannot be used: check its disk: %w", s.dir, err)
 }
 
 // isNotExist reports whether err means that the file or its directory does not exist.
@@ -71,5 +69,5 @@ func isNotExist(err error) bool {
 }
 
 func newNotFoundError(key string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no object %s", key)
+	return lifecycle.NotFound.Errorf("there is no object %s", key)
 }

@@ -15,7 +15,7 @@ const tempDir = ".tmp" // no key begins with a dot
 // Put stores the data of r under key. The object is written to a temporary file, synced, and linked to its name, which fails if
 // the name exists. Temporary files that are left after a crash are removed after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
-	return lifecycle.Wrap(s.classifyError(s.putObject(ctx, key, r)), "dirstore.Put", "")
+	return lifecycle.WrapOp(s.classifyError(s.putObject(ctx, key, r)), "dirstore.Put")
 }
 
 func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
@@ -56,7 +56,7 @@ func (in *contextReader) Read(p []byte) (int, error) {
 		n, err = in.r.Read(p)
 	}
 	if err != nil && err != io.EOF {
-		err = lifecycle.Errorf(lifecycle.KindOf(err), "", "", "nothing was stored: %w", err)
+		err = lifecycle.KindOf(err).Errorf("nothing was stored: %w", err)
 	}
 	return n, err
 }

@@ -19,7 +19,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 	if err == nil {
 		err = s.deleteObject(ctx, full)
 	}
-	return lifecycle.Wrap(err, "s3store.Delete", "")
+	return lifecycle.WrapOp(err, "s3store.Delete")
 }
 
 func (s *Store) deleteObject(ctx context.Context, full string) error {

@@ -21,7 +21,7 @@ import (
 func (s *Store) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	objects, err := s.listObjects(ctx, prefix)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "s3store.List", "")
+		return nil, lifecycle.WrapOp(err, "s3store.List")
 	}
 	return objects, nil
 }
@@ -70,7 +70,7 @@ func isValidKeyPrefix(prefix string) bool {
 }
 
 func newEndlessListingError() error {
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store's listing does not end: check the store")
+	return lifecycle.Unavailable.Errorf("the store's listing does not end: check the store")
 }
 
 // decodeListedKey returns a key of a listing as it is in the bucket.

@@ -51,7 +51,7 @@ func (u *multipartUpload) createUpload(ctx context.Context) error {
 	}
 	u.id = aws.ToString(out.UploadId)
 	if u.id == "" {
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store began an upload without an ID: check that Config.Endpoint is an S3 server")
+		return lifecycle.Unavailable.Errorf("the store began an upload without an ID: check that Config.Endpoint is an S3 server")
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (u *multipartUpload) sendPart(ctx context.Context, p part) error {
 		})
 	})
 	if err == nil && aws.ToString(out.ETag) == "" {
-		err = lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store accepted part %d of %s without an ETag: check for a proxy in between", p.number, u.fullKey)
+		err = lifecycle.Unavailable.Errorf("the store accepted part %d of %s without an ETag: check for a proxy in between", p.number, u.fullKey)
 	}
 	if err != nil {
 		return err
@@ -127,7 +127,7 @@ func (u *multipartUpload) abortAfterError(ctx context.Context, err error) error 
 	ctx, cancel := newCleanupContext(ctx)
 	defer cancel()
 	if left := u.s.abortUpload(ctx, u.fullKey, u.id); left != nil {
-		return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%w; the upload could not be aborted either: %v; "+
+		return lifecycle.KindOf(err).Errorf("%w; the upload could not be aborted either: %v; "+
 			"its parts take space until s3store.Store.Sweep or a rule of the bucket removes them", err, left)
 	}
 	return err

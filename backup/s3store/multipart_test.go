@@ -83,7 +83,7 @@ func TestReaderFails(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	for _, n := range []int64{0, 1, 64 << 10, 5 << 20, 16 << 20} {
 		for err, kind := range map[error]lifecycle.Kind{
-			lifecycle.Errorf(lifecycle.Denied, "ssh", "", "no"): lifecycle.Denied,
+			lifecycle.OpErrorf(lifecycle.Denied, "ssh", "no"): lifecycle.Denied,
 			errors.New("other"): lifecycle.Internal,
 			io.ErrUnexpectedEOF: lifecycle.Internal,
 		} {

@@ -68,8 +68,7 @@ func (in *partReader) nextPart(ctx context.Context) (part, error) {
 	case err != nil && err != io.EOF:
 		return part{}, newNotStoredError(err)
 	case in.total > in.s.cfg.MaxObject || in.n == maxParts && !p.last:
-		return part{}, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"nothing was stored: the object is larger than %d bytes; raise Config.PartSize or Config.MaxObject", in.s.cfg.MaxObject)
+		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes; raise Config.PartSize or Config.MaxObject", in.s.cfg.MaxObject)
 	}
 	return p, nil
 }
@@ -94,7 +93,7 @@ func (in *partReader) acquireBuffer(ctx context.Context) ([]byte, error) {
 }
 
 func newNotStoredError(err error) error {
-	return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "nothing was stored: %w", err)
+	return lifecycle.KindOf(err).Errorf("nothing was stored: %w", err)
 }
 
 // releaseBuffer makes the memory of a part available for reuse.

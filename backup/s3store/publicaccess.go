@@ -42,8 +42,7 @@ func (s *Store) prepareBucket(ctx context.Context, key string) error {
 }
 
 func (s *Store) newPublicBucketError(why string) error {
-	return lifecycle.Errorf(lifecycle.Precondition, "", "",
-		"the bucket %s is public (%s), but backups contain secrets: nothing was stored; remove the public access, or name another bucket",
+	return lifecycle.Precondition.Errorf("the bucket %s is public (%s), but backups contain secrets: nothing was stored; remove the public access, or name another bucket",
 		s.cfg.Bucket, why)
 }
 

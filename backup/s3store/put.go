@@ -24,7 +24,7 @@ import (
 // A public bucket is refused before anything is read from r: see the package documentation. Failed and canceled uploads are
 // aborted. Uploads of killed processes are removed by a Put after a day.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
-	return lifecycle.Wrap(s.putObject(ctx, key, r), "s3store.Put", "")
+	return lifecycle.WrapOp(s.putObject(ctx, key, r), "s3store.Put")
 }
 
 func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
@@ -33,7 +33,7 @@ func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
 		return err
 	}
 	if r == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the reader for %s is nil", key)
+		return lifecycle.Invalid.Errorf("the reader for %s is nil", key)
 	}
 	if err := ctx.Err(); err != nil {
 		return newNotStoredError(err)
@@ -56,7 +56,7 @@ func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
 }
 
 func newKeyExistsError(full string) error {
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "the object %s exists, and objects are never replaced: use another key", full)
+	return lifecycle.Conflict.Errorf("the object %s exists, and objects are never replaced: use another key", full)
 }
 
 // putIDMetadataKey is the metadata that identifies the Put that wrote an object.
@@ -153,6 +153,6 @@ func (s *Store) resolveFailedPut(ctx context.Context, full, mark string, err err
 	case errors.Is(look, lifecycle.NotFound), errors.Is(look, lifecycle.Denied) && errors.Is(err, lifecycle.Conflict):
 		return err
 	}
-	return lifecycle.Errorf(lifecycle.Unknown, "", "", "the object %s may have been stored: %w; and checking failed: %v; "+
+	return lifecycle.Unknown.Errorf("the object %s may have been stored: %w; and checking failed: %v; "+
 		"check again when the store answers", full, err, look)
 }

@@ -133,7 +133,7 @@ func (s *Store) validatedFullKey(key string) (string, error) {
 	}
 	full := s.addPrefix(key)
 	if len(full) > maxKeyLen {
-		return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "%.100q and the prefix %s are longer than %d bytes together",
+		return "", lifecycle.Invalid.Errorf("%.100q and the prefix %s are longer than %d bytes together",
 			key, s.cfg.Prefix, maxKeyLen)
 	}
 	return full, nil

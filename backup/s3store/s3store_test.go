@@ -34,7 +34,7 @@ type rotatingCredentials struct {
 func (k *rotatingCredentials) Credential(_ context.Context, name string) (lifecycle.Credential, error) {
 	k.asked.Add(1)
 	if name != "s3" {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "no %s", name)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("no %s", name)
 	}
 	c := lifecycle.Credential{Username: "old", Password: lifecycle.NewSecret(canary)}
 	if k.rotated.Load() {

@@ -28,7 +28,7 @@ const abandonedAge = 24 * time.Hour
 // On MinIO, Sweep finds no uploads, because MinIO lists uploads only by their exact key. MinIO removes old uploads itself.
 func (s *Store) Sweep(ctx context.Context, olderThan time.Duration) (int, error) {
 	n, err := s.abortStaleUploads(ctx, olderThan)
-	return n, lifecycle.Wrap(err, "s3store.Sweep", "")
+	return n, lifecycle.WrapOp(err, "s3store.Sweep")
 }
 
 func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {
@@ -36,7 +36,7 @@ func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) 
 		return 0, s.err
 	}
 	if olderThan <= 0 {
-		return 0, lifecycle.Errorf(lifecycle.Invalid, "", "", "uploads older than %s would include running ones: give a positive age", olderThan)
+		return 0, lifecycle.Invalid.Errorf("uploads older than %s would include running ones: give a positive age", olderThan)
 	}
 	uploads, now, err := s.listUploads(ctx)
 	if err != nil {
@@ -55,7 +55,7 @@ func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) 
 		n++
 	}
 	if len(failed) > 0 {
-		return n, lifecycle.Errorf(lifecycle.KindOf(failed[0]), "", "", "%d of %d uploads could not be aborted, try again: %w",
+		return n, lifecycle.KindOf(failed[0]).Errorf("%d of %d uploads could not be aborted, try again: %w",
 			len(failed), n+len(failed), errors.Join(failed[:min(len(failed), 3)]...))
 	}
 	return n, nil

@@ -36,7 +36,7 @@ func (cfg Config) newWebIdentityProvider(o s3.Options) func(context.Context, boo
 func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fresh bool) (aws.Credentials, error) {
 	token, err := web.Tokens.Token(ctx, fresh)
 	if err != nil {
-		return aws.Credentials{}, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "no token for the role %s: %w", web.RoleARN, err)
+		return aws.Credentials{}, lifecycle.KindOf(err).Errorf("no token for the role %s: %w", web.RoleARN, err)
 	}
 	text := token.Reveal()
 	session := cmp.Or(web.Session, "lifecycle")
@@ -45,12 +45,11 @@ func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fr
 	})
 	if err != nil {
 		err = s3client.Classify(ctx, err, text)
-		return aws.Credentials{}, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "the role %s: %w", web.RoleARN, err)
+		return aws.Credentials{}, lifecycle.KindOf(err).Errorf("the role %s: %w", web.RoleARN, err)
 	}
 	c := out.Credentials
 	if c == nil || aws.ToString(c.AccessKeyId) == "" || aws.ToString(c.SecretAccessKey) == "" {
-		return aws.Credentials{}, lifecycle.Errorf(lifecycle.Unavailable, "", "",
-			"STS answered for the role %s without credentials: check that the endpoint is an STS server", web.RoleARN)
+		return aws.Credentials{}, lifecycle.Unavailable.Errorf("STS answered for the role %s without credentials: check that the endpoint is an STS server", web.RoleARN)
 	}
 	return aws.Credentials{
 		AccessKeyID: *c.AccessKeyId, SecretAccessKey: *c.SecretAccessKey, SessionToken: aws.ToString(c.SessionToken),

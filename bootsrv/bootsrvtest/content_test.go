@@ -54,7 +54,7 @@ func (m *faultyContent) Open(ctx context.Context, name string) (*bootsrv.File, e
 		return nil, fs.ErrNotExist
 	}
 	if !ok {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %s", name)
+		return nil, lifecycle.NotFound.Errorf("there is no file %s", name)
 	}
 	f := &bootsrv.File{Body: memoryBody{bytes.NewReader(data)}, Size: int64(len(data)), Modified: time.Unix(1, 0), Version: fmt.Sprint(m.puts[name])}
 	switch m.fault {
@@ -93,7 +93,7 @@ func (m *faultyContent) List(_ context.Context, dir string) ([]string, error) {
 
 func (m *faultyContent) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	if !fs.ValidPath(name) || name == "." || strings.Contains(name, "\x00") || len(name) > 1000 {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "no name")
+		return lifecycle.NotFound.Errorf("no name")
 	}
 	m.mu.Lock()
 	_, before := m.files[name]

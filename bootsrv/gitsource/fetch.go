@@ -27,12 +27,12 @@ func (s *Source) Fetch(ctx context.Context, url string, limit int64) (name strin
 		// The decoders below parse untrusted data, and may panic.
 		if r := recover(); r != nil {
 			name, data = "", nil
-			err = lifecycle.Errorf(lifecycle.Unavailable, "gitsource.Fetch", "", "the decoder panicked on the server's answer: %v; check the repository", r)
+			err = lifecycle.OpErrorf(lifecycle.Unavailable, "gitsource.Fetch", "the decoder panicked on the server's answer: %v; check the repository", r)
 		}
 	}()
 	name, data, err = s.fetchFile(ctx, url, limit)
 	if err != nil {
-		return "", nil, lifecycle.Wrap(err, "gitsource.Fetch", "")
+		return "", nil, lifecycle.WrapOp(err, "gitsource.Fetch")
 	}
 	return name, data, nil
 }
@@ -51,7 +51,7 @@ func (s *Source) fetchFile(ctx context.Context, url string, limit int64) (string
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
 	case <-ctx.Done():
-		return "", nil, lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "other fetches took too long: %w", ctx.Err())
+		return "", nil, lifecycle.KindOf(ctx.Err()).Errorf("other fetches took too long: %w", ctx.Err())
 	}
 	data, err := s.readFile(ctx, at, limit)
 	if err != nil {
@@ -99,7 +99,7 @@ func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, 
 	adv := packp.NewAdvRefs()
 	err = in.classifyError(adv.Decode(in))
 	if errors.Is(err, packp.ErrEmptyAdvRefs) || err == nil && adv.IsEmpty() {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "the repository is empty")
+		return nil, lifecycle.NotFound.Errorf("the repository is empty")
 	}
 	return adv, err
 }
@@ -108,7 +108,7 @@ func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, 
 func resolveRef(adv *packp.AdvRefs, at location) (plumbing.Hash, error) {
 	if at.ref == "" {
 		if adv.Head == nil {
-			return plumbing.ZeroHash, lifecycle.Errorf(lifecycle.NotFound, "", "", "the repository's HEAD names no branch: add ?ref= to the URL")
+			return plumbing.ZeroHash, lifecycle.NotFound.Errorf("the repository's HEAD names no branch: add ?ref= to the URL")
 		}
 		return *adv.Head, nil
 	}
@@ -128,7 +128,7 @@ func resolveRef(adv *packp.AdvRefs, at location) (plumbing.Hash, error) {
 	case isTag:
 		return tag, nil
 	}
-	return plumbing.ZeroHash, lifecycle.Errorf(lifecycle.NotFound, "", "", "the repository has no branch or tag %s", at.ref)
+	return plumbing.ZeroHash, lifecycle.NotFound.Errorf("the repository has no branch or tag %s", at.ref)
 }
 
 // fetchCommit fetches one commit without its history. If the server supports filters, the answer has no files above limit.
@@ -178,7 +178,7 @@ func (c *limitedReader) Read(p []byte) (int, error) {
 	}
 	n, err := c.r.Read(p[:min(int64(len(p)), c.left+1)])
 	if c.left -= int64(n); c.left < 0 {
-		c.limitErr = lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s is too large: use a smaller repository, or raise Config.PackBytes", c.what)
+		c.limitErr = lifecycle.Unavailable.Errorf("%s is too large: use a smaller repository, or raise Config.PackBytes", c.what)
 		return 0, c.limitErr
 	}
 	return n, err
@@ -191,9 +191,9 @@ func (c *limitedReader) classifyError(err error) error {
 	case c.limitErr != nil:
 		return c.limitErr
 	case errors.As(err, &told) && !strings.Contains(told.Text, "not our ref"): // "maintenance", "access denied", …
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server says %.200q: check the server", told.Text)
+		return lifecycle.Unavailable.Errorf("the server says %.200q: check the server", told.Text)
 	case told != nil:
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "the server says %.200q: some servers serve only commits that a branch or tag points to", told.Text)
+		return lifecycle.NotFound.Errorf("the server says %.200q: some servers serve only commits that a branch or tag points to", told.Text)
 	}
 	return err
 }
@@ -207,5 +207,5 @@ func wrapFetchError(ctx context.Context, at location, err error) error {
 	case kind == lifecycle.Internal:
 		kind, err = lifecycle.Unavailable, fmt.Errorf("the server's answer cannot be read: %w; check the server", err)
 	}
-	return lifecycle.Errorf(kind, "", "", "%s: %w", at.redactedURL(), err)
+	return kind.Errorf("%s: %w", at.redactedURL(), err)
 }

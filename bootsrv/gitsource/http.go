@@ -35,7 +35,7 @@ func (s *Source) openConn(ctx context.Context, at location) (uploadPackConn, err
 	}
 	auth, err := s.cfg.Credentials.Credential(ctx, at.host)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "no credentials %q: %w", at.host, err)
+		return nil, lifecycle.KindOf(err).Errorf("no credentials %q: %w", at.host, err)
 	}
 	w.auth = auth
 	return w, nil
@@ -88,14 +88,14 @@ func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []
 		return nil, err
 	}
 	if got := resp.Header.Get("Content-Type"); got != "application/x-"+uploadPackService+"-"+answer {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server answers with %.80q, and not as a Git server: check the repository's path", got)
+		return nil, lifecycle.Unavailable.Errorf("the server answers with %.80q, and not as a Git server: check the repository's path", got)
 	}
 	return resp.Body, nil
 }
 
 func checkStatus(resp *http.Response) error {
 	said := func(kind lifecycle.Kind, advice string) error {
-		return lifecycle.Errorf(kind, "", "", "the server answered %d: %s", resp.StatusCode, advice)
+		return kind.Errorf("the server answered %d: %s", resp.StatusCode, advice)
 	}
 	switch status := resp.StatusCode; {
 	case status == http.StatusOK:

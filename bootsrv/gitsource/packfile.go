@@ -37,7 +37,7 @@ type objectStore struct {
 }
 
 func corruptPackErrorf(format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the pack is broken: "+format+"; check the server", args...)
+	return lifecycle.Unavailable.Errorf("the pack is broken: "+format+"; check the server", args...)
 }
 
 // readPack reads a pack in one pass. Sizes are checked before memory is allocated for them.
@@ -52,7 +52,7 @@ func readPack(r io.Reader, most int, budget int64) (*objectStore, error) {
 		return nil, err
 	}
 	if int64(count) > int64(most) {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the commit has %d objects, and %d are allowed: use a smaller repository, "+
+		return nil, lifecycle.Unavailable.Errorf("the commit has %d objects, and %d are allowed: use a smaller repository, "+
 			"or raise Config.Objects", count, most)
 	}
 	for range count {
@@ -97,7 +97,7 @@ func (o *objectStore) readNextObject(in *packfile.Scanner) error {
 
 func (o *objectStore) chargeBudget(n int64) error {
 	if n < 0 || n > o.budget {
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the commit unpacks to too many bytes: use a smaller repository, "+
+		return lifecycle.Unavailable.Errorf("the commit unpacks to too many bytes: use a smaller repository, " +
 			"or raise Config.UnpackedBytes")
 	}
 	o.budget -= n
@@ -180,15 +180,15 @@ func (o *objectStore) readFile(hash plumbing.Hash, path string, limit int64) ([]
 		shown := strings.Join(parts[:i+1], "/")
 		switch {
 		case mode == filemode.Symlink || mode == filemode.Submodule:
-			return nil, lifecycle.Errorf(lifecycle.Denied, "", "", "%q is a link or a submodule, which are not followed: name a file", shown)
+			return nil, lifecycle.Denied.Errorf("%q is a link or a submodule, which are not followed: name a file", shown)
 		case i == len(parts)-1 && mode.IsFile():
 			return o.readBlob(at, shown, limit)
 		case i == len(parts)-1 || mode != filemode.Dir:
-			return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "the commit has no file %q", path)
+			return nil, lifecycle.NotFound.Errorf("the commit has no file %q", path)
 		}
 		tree = at
 	}
-	return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "the commit has no file %q", path)
+	return nil, lifecycle.NotFound.Errorf("the commit has no file %q", path)
 }
 
 func (o *objectStore) readBlob(hash plumbing.Hash, shown string, limit int64) ([]byte, error) {
@@ -196,7 +196,7 @@ func (o *objectStore) readBlob(hash plumbing.Hash, shown string, limit int64) ([
 	switch {
 	case blob == nil || blob.kind == plumbing.BlobObject && int64(len(blob.data)) > limit:
 		// The request's filter makes the server leave out files above the limit.
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%q is larger than %d bytes, or missing from the pack: make the file smaller, or raise the limit",
+		return nil, lifecycle.Unavailable.Errorf("%q is larger than %d bytes, or missing from the pack: make the file smaller, or raise the limit",
 			shown, limit)
 	case blob.kind != plumbing.BlobObject:
 		return nil, corruptPackErrorf("%q is not a blob", shown)
@@ -215,13 +215,13 @@ func (o *objectStore) resolveTree(hash plumbing.Hash) (plumbing.Hash, error) {
 		line, _, _ := strings.Cut(string(found.data[:min(len(found.data), 100)]), "\n")
 		text, ok := strings.CutPrefix(line, field)
 		if field == "" || !ok || !plumbing.IsHash(text) {
-			return hash, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is not a commit", hash)
+			return hash, lifecycle.NotFound.Errorf("%s is not a commit", hash)
 		}
 		if hash = plumbing.NewHash(text); found.kind == plumbing.CommitObject {
 			return hash, nil
 		}
 	}
-	return hash, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s is at the end of too long a chain of tags", hash)
+	return hash, lifecycle.NotFound.Errorf("%s is at the end of too long a chain of tags", hash)
 }
 
 // findTreeEntry finds a name in a tree. Each entry of a tree is: mode, space, name, NUL, 20 bytes of hash.
@@ -245,5 +245,5 @@ func (o *objectStore) findTreeEntry(tree plumbing.Hash, name string) (filemode.F
 		}
 		rest = tail[len(tree):]
 	}
-	return 0, tree, lifecycle.Errorf(lifecycle.NotFound, "", "", "the commit has no %q where the URL names it", name)
+	return 0, tree, lifecycle.NotFound.Errorf("the commit has no %q where the URL names it", name)
 }

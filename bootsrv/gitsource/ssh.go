@@ -46,7 +46,7 @@ func (w *sshConn) startUploadPack(cfg ssh.ClientConfig, at location) error {
 	c, channels, requests, err := ssh.NewClientConn(w.conn, hostPort(at, "22"), &cfg)
 	if err != nil {
 		// Package ssh returns similar errors for an unknown host key and for a refused login.
-		return lifecycle.Errorf(lifecycle.Denied, "", "", "no SSH session: %w; check the server's key, and the user and keys in Config.SSH", err)
+		return lifecycle.Denied.Errorf("no SSH session: %w; check the server's key, and the user and keys in Config.SSH", err)
 	}
 	session, err := ssh.NewClient(c, channels, requests).NewSession()
 	if err != nil {
@@ -88,9 +88,9 @@ func classifyNetworkError(err error) error {
 	var certificate *tls.CertificateVerificationError
 	switch {
 	case errors.As(err, &known):
-		return lifecycle.Errorf(known.Kind, "", "", "%w", known)
+		return known.Kind.Errorf("%w", known)
 	case errors.As(err, &certificate):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the server's certificate is not trusted: %w; add the site's CA bundle to Config.TLS", certificate)
+		return lifecycle.Unavailable.Errorf("the server's certificate is not trusted: %w; add the site's CA bundle to Config.TLS", certificate)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w; check the host and the network", err)
+	return lifecycle.Unavailable.Errorf("%w; check the host and the network", err)
 }

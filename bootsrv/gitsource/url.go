@@ -25,7 +25,7 @@ type location struct {
 const maxURL = 4096 // bytes
 
 func invalidErrorf(format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", format, args...)
+	return lifecycle.Invalid.Errorf(format, args...)
 }
 
 // parseLocation parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.

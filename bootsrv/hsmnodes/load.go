@@ -19,7 +19,7 @@ import (
 // Load ignores malformed addresses and those that several nodes have, and logs new ones. Duplicates occur because the service
 // keeps old addresses of hardware that was moved.
 func (n *Nodes) Load(ctx context.Context) error {
-	return lifecycle.Wrap(n.loadFromHSM(ctx), "hsmnodes.Load", "")
+	return lifecycle.WrapOp(n.loadFromHSM(ctx), "hsmnodes.Load")
 }
 
 func (n *Nodes) loadFromHSM(ctx context.Context) error {
@@ -45,8 +45,7 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 		}
 	}
 	if len(nodes) == 0 {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"none of the %d nodes of HSM boots from this server: check that HSM still has the nodes, or correct Overlay", len(components.Components))
+		return lifecycle.Precondition.Errorf("none of the %d nodes of HSM boots from this server: check that HSM still has the nodes, or correct Overlay", len(components.Components))
 	}
 	nodes, err := bootsrv.Inherit(nodes, n.cfg.Groups)
 	if err != nil {

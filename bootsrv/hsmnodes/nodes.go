@@ -79,10 +79,10 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 
 // Run calls Load at once and then periodically until ctx ends, as described at [bootsrv.Refresh].
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.Wrap(bootsrv.Refresh(ctx, every, n.Load, func(err error) {
+	return lifecycle.WrapOp(bootsrv.Refresh(ctx, every, n.Load, func(err error) {
 		if n.cfg.Report != nil {
 			n.cfg.Report(err)
 		}
 		n.cfg.Log.WarnContext(ctx, "loading nodes failed; the previous list stays in use", "error", err)
-	}), "hsmnodes.Run", "")
+	}), "hsmnodes.Run")
 }

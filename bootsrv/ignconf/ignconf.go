@@ -64,10 +64,10 @@ func (c *Compiler) Report(name string, data []byte) ([]string, error) {
 
 func (c *Compiler) compileWithWarnings(op, name string, data []byte) ([]byte, []string, error) {
 	invalid := func(err error) error {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is refused: %w", sanitizeMessage(path.Base(name)), err)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%s is refused: %w", sanitizeMessage(path.Base(name)), err)
 	}
 	if c == nil || c.cfg.Bytes == 0 {
-		return nil, nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "make a Compiler with ignconf.New")
+		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "make a Compiler with ignconf.New")
 	}
 	if len(data) > c.cfg.Bytes {
 		return nil, nil, invalid(c.sizeLimitError(len(data)))

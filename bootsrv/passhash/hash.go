@@ -41,7 +41,7 @@ func parseHash(text string) (passwordHash, error) {
 }
 
 func invalidHashErrorf(format string, args ...any) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "passhash.Config.Hash "+format, args...)
+	return lifecycle.Invalid.Errorf("passhash.Config.Hash "+format, args...)
 }
 
 // bcryptHash is a bcrypt hash.
@@ -127,7 +127,7 @@ func (h *argon2Hash) matchesPassword(password lifecycle.Secret) bool {
 // passes, 4 threads. Error: Invalid for an empty password.
 func Make(password lifecycle.Secret) (lifecycle.Secret, error) {
 	if password.IsZero() {
-		return lifecycle.Secret{}, lifecycle.Errorf(lifecycle.Invalid, "passhash.Make", "", "the password is empty: choose one")
+		return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Invalid, "passhash.Make", "the password is empty: choose one")
 	}
 	salt := make([]byte, 16)
 	_, _ = rand.Read(salt) // never fails

@@ -43,7 +43,7 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	const op = "passhash.Check"
 	h, err := c.parse()
 	if err != nil {
-		return false, lifecycle.Wrap(err, op, "")
+		return false, lifecycle.WrapOp(err, op)
 	}
 	timer := time.NewTimer(c.cfg.Wait)
 	defer timer.Stop()
@@ -51,12 +51,12 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	case c.slots <- struct{}{}:
 		defer func() { <-c.slots }()
 	case <-ctx.Done():
-		return false, lifecycle.Wrap(ctx.Err(), op, "")
+		return false, lifecycle.WrapOp(ctx.Err(), op)
 	case <-timer.C:
-		return false, lifecycle.Errorf(lifecycle.Unavailable, op, "", "%d passwords are being checked: try again", c.cfg.Parallel)
+		return false, lifecycle.OpErrorf(lifecycle.Unavailable, op, "%d passwords are being checked: try again", c.cfg.Parallel)
 	}
 	if err := ctx.Err(); err != nil {
-		return false, lifecycle.Wrap(err, op, "")
+		return false, lifecycle.WrapOp(err, op)
 	}
 	return h.matchesPassword(password), nil
 }

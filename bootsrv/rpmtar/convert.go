@@ -23,10 +23,10 @@ import (
 func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error {
 	const op = "rpmtar.Convert"
 	if c == nil || c.cfg.Bytes == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "make a Converter with rpmtar.New")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "make a Converter with rpmtar.New")
 	}
 	if rpm == nil || tarball == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the reader or the writer is nil")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the reader or the writer is nil")
 	}
 	in, out := &trackingReader{ctx: ctx, r: rpm}, &trackingWriter{ctx: ctx, w: tarball}
 	err := c.cfg.convertRPM(in, out)
@@ -35,13 +35,13 @@ func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return lifecycle.Wrap(ctx.Err(), op, "")
+		return lifecycle.WrapOp(ctx.Err(), op)
 	case out.err != nil:
-		return lifecycle.Wrap(out.err, op, "")
+		return lifecycle.WrapOp(out.err, op)
 	case in.err != nil:
-		return lifecycle.Wrap(in.err, op, "")
+		return lifecycle.WrapOp(in.err, op)
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, op, "", "the package is refused: %w; rebuild the package or copy it again", err)
+	return lifecycle.OpErrorf(lifecycle.Invalid, op, "the package is refused: %w; rebuild the package or copy it again", err)
 }
 
 func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {

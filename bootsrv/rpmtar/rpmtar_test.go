@@ -382,7 +382,7 @@ func TestDamaged(t *testing.T) {
 type failingIO struct{}
 
 func (failingIO) Write([]byte) (int, error) {
-	return 0, lifecycle.Errorf(lifecycle.Unavailable, "disk", "", "it is full")
+	return 0, lifecycle.OpErrorf(lifecycle.Unavailable, "disk", "it is full")
 }
 
 // Errors of the reader, the writer and the context keep their kind: the package is not to blame.
@@ -390,7 +390,7 @@ func TestNotThePackage(t *testing.T) {
 	rpm := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
 	c := rpmtar.New(rpmtar.Config{})
 	for at := range len(rpm) {
-		r := io.MultiReader(bytes.NewReader(rpm[:at]), iotest.ErrReader(lifecycle.Errorf(lifecycle.Unavailable, "disk", "", "it is gone")))
+		r := io.MultiReader(bytes.NewReader(rpm[:at]), iotest.ErrReader(lifecycle.OpErrorf(lifecycle.Unavailable, "disk", "it is gone")))
 		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), r, io.Discard)))
 	}
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(c.Convert(t.Context(), bytes.NewReader(rpm), failingIO{})))

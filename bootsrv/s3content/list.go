@@ -20,7 +20,7 @@ const maxListedFiles = 100_000 // files in a directory
 func (c *Content) List(ctx context.Context, dir string) ([]string, error) {
 	names, err := c.listCached(ctx, dir)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "s3content.List", "")
+		return nil, lifecycle.WrapOp(err, "s3content.List")
 	}
 	return names, nil
 }
@@ -62,11 +62,11 @@ func (c *Content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 		}
 		next := aws.ToString(page.NextContinuationToken)
 		if next == "" || next == aws.ToString(in.ContinuationToken) {
-			return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store's listing never ends: check the store")
+			return nil, lifecycle.Unavailable.Errorf("the store's listing never ends: check the store")
 		}
 		in.ContinuationToken = &next
 	}
-	return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s has more than %d files: move unused files elsewhere", dir, maxListedFiles)
+	return nil, lifecycle.Unavailable.Errorf("%s has more than %d files: move unused files elsewhere", dir, maxListedFiles)
 }
 
 // decodeKey returns the original key for a key in a listing.

@@ -31,7 +31,7 @@ type cachedObject struct {
 func (c *Content) Open(ctx context.Context, name string) (*bootsrv.File, error) {
 	f, err := c.openObject(ctx, name)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "s3content.Open", "")
+		return nil, lifecycle.WrapOp(err, "s3content.Open")
 	}
 	return f, nil
 }
@@ -91,7 +91,7 @@ func (c *Content) fetchObject(ctx context.Context, name string, last *cachedObje
 	}
 	defer func() { _ = out.Body.Close() }()
 	if out.ContentLength == nil || *out.ContentLength < 0 {
-		return nil, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store sent no length for %.200q: check for a proxy", key)
+		return nil, lifecycle.Unavailable.Errorf("the store sent no length for %.200q: check for a proxy", key)
 	}
 	o := &cachedObject{etag: aws.ToString(out.ETag), size: *out.ContentLength, modified: aws.ToTime(out.LastModified)}
 	if o.size > maxCachedBytes {
@@ -109,7 +109,7 @@ func truncatedReadError(ctx context.Context, key string, err error) error {
 	if ctx.Err() != nil {
 		kind, err = lifecycle.KindOf(ctx.Err()), ctx.Err()
 	}
-	return lifecycle.Errorf(kind, "", "", "the transfer of %.200q from the store was cut off: %w; retry later", key, err)
+	return kind.Errorf("the transfer of %.200q from the store was cut off: %w; retry later", key, err)
 }
 
 // objectStream is a large object that is being read. An objectStream belongs to one goroutine.
@@ -136,7 +136,7 @@ func (s *objectStream) Seek(offset int64, whence int) (int64, error) {
 		offset += s.size
 	}
 	if offset < 0 || whence < io.SeekStart || whence > io.SeekEnd {
-		return 0, lifecycle.Errorf(lifecycle.Invalid, "s3content.Seek", "", "invalid offset or whence")
+		return 0, lifecycle.OpErrorf(lifecycle.Invalid, "s3content.Seek", "invalid offset or whence")
 	}
 	s.pos = offset
 	return offset, nil
@@ -158,7 +158,7 @@ func (s *objectStream) Read(p []byte) (int, error) {
 		}
 		s.closeBody()
 		if s.failed++; s.failed >= maxAttempts || s.ctx.Err() != nil || lifecycle.KindOf(err) == lifecycle.Conflict {
-			return 0, lifecycle.Wrap(truncatedReadError(s.ctx, s.key, err), "s3content.Read", "")
+			return 0, lifecycle.WrapOp(truncatedReadError(s.ctx, s.key, err), "s3content.Read")
 		}
 	}
 	return 0, io.EOF
@@ -213,9 +213,9 @@ func (s *objectStream) ifMatchETag() *string {
 func (s *objectStream) validateResponse(out *s3.GetObjectOutput) error {
 	switch {
 	case aws.ToString(out.ETag) != s.etag:
-		return lifecycle.Errorf(lifecycle.Conflict, "", "", "the object changed while it was read")
+		return lifecycle.Conflict.Errorf("the object changed while it was read")
 	case s.pos > 0 && !strings.HasPrefix(aws.ToString(out.ContentRange), strings.Replace(formatRangeHeader(s.pos), "=", " ", 1)):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "the store ignores range requests: check for a proxy")
+		return lifecycle.Unavailable.Errorf("the store ignores range requests: check for a proxy")
 	}
 	return nil
 }

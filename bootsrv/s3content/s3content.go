@@ -123,5 +123,5 @@ func (c *Content) objectKey(name string) (string, bool) {
 }
 
 func fileNotFoundError(name string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no file %.200q", name)
+	return lifecycle.NotFound.Errorf("there is no file %.200q", name)
 }

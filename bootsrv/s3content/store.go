@@ -23,7 +23,7 @@ import (
 // store does not replace an object of another server. With a store that lacks this header, the last of two concurrent calls
 // wins. Before the request, Store writes the output to an unnamed temporary file in Config.Spool.
 func (c *Content) Store(ctx context.Context, name string, write func(io.Writer) error) error {
-	return lifecycle.Wrap(c.storeIfAbsent(ctx, name, write), "s3content.Store", "")
+	return lifecycle.WrapOp(c.storeIfAbsent(ctx, name, write), "s3content.Store")
 }
 
 func (c *Content) storeIfAbsent(ctx context.Context, name string, write func(io.Writer) error) error {
@@ -32,7 +32,7 @@ func (c *Content) storeIfAbsent(ctx context.Context, name string, write func(io.
 	}
 	key, ok := c.objectKey(name)
 	if !ok {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.200q is not the name of a file that can be served", name)
+		return lifecycle.Invalid.Errorf("%.200q is not the name of a file that can be served", name)
 	}
 	if there, err := c.objectExists(ctx, key); err != nil || there {
 		return err
@@ -66,7 +66,7 @@ func (c *Content) objectExists(ctx context.Context, key string) (bool, error) {
 // writeTempFile returns a temporary file with the output of write, its MD5 in base64, and its size.
 func (c *Content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
 	fail := func(err error) error {
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "cannot write the temporary file: %w; free some space in Config.Spool", err)
+		return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.Spool", err)
 	}
 	file, err := os.CreateTemp(c.cfg.Spool, "s3content-*")
 	if err != nil {

@@ -29,7 +29,7 @@ type nodeDir struct {
 
 func openDir(cfg Config) (*nodeDir, error) {
 	if cfg.Dir == "" {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "no directory: set Config.Dir")
+		return nil, lifecycle.Invalid.Errorf("no directory: set Config.Dir")
 	}
 	root, err := os.OpenRoot(cfg.Dir)
 	if err != nil {
@@ -73,8 +73,7 @@ func (d *nodeDir) statFiles() ([]fileStamp, error) {
 			return nil, err
 		}
 		if total += info.Size(); total > d.cfg.MaxTotalBytes || len(files) == maxFiles {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
-				"the files in %s are more than %d, or have more than %d bytes: check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.MaxTotalBytes)
+			return nil, lifecycle.Invalid.Errorf("the files in %s are more than %d, or have more than %d bytes: check that it is the right directory", d.cfg.Dir, maxFiles, d.cfg.MaxTotalBytes)
 		}
 		files = append(files, fileStamp{name, info})
 	}
@@ -84,10 +83,10 @@ func (d *nodeDir) statFiles() ([]fileStamp, error) {
 
 func (d *nodeDir) checkFile(name string, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is not a regular file: remove it, or change its extension", name)
+		return lifecycle.Invalid.Errorf("%s is not a regular file: remove it, or change its extension", name)
 	}
 	if info.Size() > d.cfg.MaxFileBytes {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has %d bytes, more than %d: split it", name, info.Size(), d.cfg.MaxFileBytes)
+		return lifecycle.Invalid.Errorf("%s has %d bytes, more than %d: split it", name, info.Size(), d.cfg.MaxFileBytes)
 	}
 	return nil
 }
@@ -106,13 +105,12 @@ func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.N
 		}
 		n, g, err := parseFile(data)
 		if err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s: %w; %s", f.name, err, formatHint)
+			return nil, lifecycle.Invalid.Errorf("%s: %w; %s", f.name, err, formatHint)
 		}
 		nodes, groups = append(nodes, n...), append(groups, g...)
 	}
 	if len(nodes) == 0 {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"there is no node in %s: check that it is the right directory, and mounted; %s", d.cfg.Dir, formatHint)
+		return nil, lifecycle.Precondition.Errorf("there is no node in %s: check that it is the right directory, and mounted; %s", d.cfg.Dir, formatHint)
 	}
 	return bootsrv.Inherit(nodes, groups)
 }
@@ -133,7 +131,7 @@ func (d *nodeDir) readFile(name string) ([]byte, error) {
 	}
 	data, err := io.ReadAll(io.LimitReader(f, d.cfg.MaxFileBytes+1))
 	if err == nil && int64(len(data)) > d.cfg.MaxFileBytes {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s has more than %d bytes: split it", name, d.cfg.MaxFileBytes)
+		return nil, lifecycle.Invalid.Errorf("%s has more than %d bytes: split it", name, d.cfg.MaxFileBytes)
 	}
 	return data, classifyFileError(err)
 }
@@ -145,11 +143,11 @@ func classifyFileError(err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%w: create it, or remove the link to it", err)
+		return lifecycle.NotFound.Errorf("%w: create it, or remove the link to it", err)
 	case errors.Is(err, fs.ErrPermission):
-		return lifecycle.Errorf(lifecycle.Denied, "", "", "%w: let this program read it", err)
+		return lifecycle.Denied.Errorf("%w: let this program read it", err)
 	case errors.As(err, &p) && strings.Contains(p.Err.Error(), "escapes"):
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%w: replace the link with the file", err)
+		return lifecycle.Invalid.Errorf("%w: replace the link with the file", err)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%w: check the disk", err)
+	return lifecycle.Unavailable.Errorf("%w: check the disk", err)
 }

@@ -59,7 +59,7 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 func (n *Nodes) Load(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
-	return lifecycle.Wrap(n.loadLocked(ctx), "yamlnodes.Load", "")
+	return lifecycle.WrapOp(n.loadLocked(ctx), "yamlnodes.Load")
 }
 
 // loadLocked is Load for callers that hold n.loading.
@@ -89,7 +89,7 @@ func (n *Nodes) readAndReplace(ctx context.Context) ([]fileStamp, error) {
 		return before, err
 	}
 	if !slices.EqualFunc(before, after, fileStamp.isUnchanged) {
-		return before, lifecycle.Errorf(lifecycle.Unavailable, "", "", "the files in %s changed while they were read: retry later", n.cfg.Dir)
+		return before, lifecycle.Unavailable.Errorf("the files in %s changed while they were read: retry later", n.cfg.Dir)
 	}
 	return before, n.index.Replace(nodes)
 }
@@ -98,7 +98,7 @@ func (n *Nodes) readAndReplace(ctx context.Context) ([]fileStamp, error) {
 // polling interval. Run compares names, inodes, sizes and times. Changed files are loaded when two polls in a row find the same
 // state, so that Run does not load incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.Wrap(bootsrv.Refresh(ctx, every, n.pollOnce, n.reportError), "yamlnodes.Run", "")
+	return lifecycle.WrapOp(bootsrv.Refresh(ctx, every, n.pollOnce, n.reportError), "yamlnodes.Run")
 }
 
 // pollOnce loads changed files when they have settled.
@@ -109,7 +109,7 @@ func (n *Nodes) pollOnce(ctx context.Context) error {
 	if err == nil && n.failure == nil {
 		n.lastReported = ""
 	}
-	return lifecycle.Wrap(err, "yamlnodes.Load", "")
+	return lifecycle.WrapOp(err, "yamlnodes.Load")
 }
 
 // reloadIfChanged loads the files again after a change, or after a temporary error. Unchanged files with an error in their content

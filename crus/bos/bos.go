@@ -67,14 +67,14 @@ func (c *Client) getJSON(ctx context.Context, path string, query url.Values, out
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: path, Query: query}, out)
 	var status *httpx.StatusError
 	if errors.As(err, &status) && status.Status == http.StatusNotFound && !status.Problem {
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no answer of BOS: %w", status)
+		return lifecycle.Unavailable.Errorf("no answer of BOS: %w", status)
 	}
 	return err
 }
 
 // Check implements [crus.Boot].
 func (c *Client) Check(ctx context.Context, template string, xnames []string) error {
-	return lifecycle.Wrap(c.checkTemplate(ctx, template, xnames), "bos.Check", "")
+	return lifecycle.WrapOp(c.checkTemplate(ctx, template, xnames), "bos.Check")
 }
 
 type bootSet struct {
@@ -144,16 +144,16 @@ var xnamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 
 // Start implements [crus.Boot]. The session is limited to the nodes.
 func (c *Client) Start(ctx context.Context, id, template string, xnames []string) error {
-	return lifecycle.Wrap(c.startSession(ctx, id, template, xnames), "bos.Start", "")
+	return lifecycle.WrapOp(c.startSession(ctx, id, template, xnames), "bos.Start")
 }
 
 func (c *Client) startSession(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "no nodes are selected: BOS would reboot all of the template %s", template)
+		return lifecycle.Invalid.Errorf("no nodes are selected: BOS would reboot all of the template %s", template)
 	}
 	for _, x := range xnames {
 		if !xnamePattern.MatchString(x) {
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "%.64q is not the xname of a node", x)
+			return lifecycle.Invalid.Errorf("%.64q is not the xname of a node", x)
 		}
 	}
 	limit := strings.Join(slices.Sorted(slices.Values(xnames)), ",")
@@ -240,7 +240,7 @@ func (c *Client) Status(ctx context.Context, id string, xnames []string) ([]crus
 		}
 	}
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "bos.Status", "")
+		return nil, lifecycle.WrapOp(err, "bos.Status")
 	}
 	all := make([]crus.BootStatus, len(xnames))
 	for i, x := range xnames {
@@ -271,7 +271,7 @@ func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 // Cancel implements [crus.Boot]. It deletes the pending sessions that have one of the nodes, and
 // disables the components on which BOS works. A power command that BOS has sent is not undone.
 func (c *Client) Cancel(ctx context.Context, id string, xnames []string) error {
-	return lifecycle.Wrap(c.cancelRequest(ctx, id, xnames), "bos.Cancel", "")
+	return lifecycle.WrapOp(c.cancelRequest(ctx, id, xnames), "bos.Cancel")
 }
 
 func (c *Client) cancelRequest(ctx context.Context, id string, xnames []string) error {

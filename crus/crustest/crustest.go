@@ -85,11 +85,11 @@ func WLM(tb TB, w crus.WLM, s Site) {
 		err := lifecycle.Wait(ctx, what, s.Poll, s.Timeout, func(ctx context.Context) (bool, string, error) {
 			nodes, err := w.Nodes(ctx, xnames)
 			if err == nil && len(nodes) != len(xnames) {
-				err = lifecycle.Errorf(lifecycle.Internal, "", "", "want %d nodes, got %d", len(xnames), len(nodes))
+				err = lifecycle.Internal.Errorf("want %d nodes, got %d", len(xnames), len(nodes))
 			}
 			for i, n := range nodes {
 				if n.Name != xnames[i] {
-					return false, "", lifecycle.Errorf(lifecycle.Internal, "", "", "want the order of the xnames, got %s in the place of %s", n.Name, xnames[i])
+					return false, "", lifecycle.Internal.Errorf("want the order of the xnames, got %s in the place of %s", n.Name, xnames[i])
 				}
 			}
 			return !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !as(n) }), fmt.Sprintf("%+v", nodes), err

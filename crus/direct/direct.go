@@ -76,7 +76,7 @@ func (c *Client) Check(ctx context.Context, template string, nodes []string) err
 			}
 		}
 	}
-	return lifecycle.Wrap(err, "direct.Check", "")
+	return lifecycle.WrapOp(err, "direct.Check")
 }
 
 func (c *Client) checkConfig(template string) error {
@@ -105,10 +105,10 @@ func runID(id, node string) string { return id + "-" + node }
 func (c *Client) Start(ctx context.Context, id, template string, nodes []string) error {
 	const op = "direct.Start"
 	if len(nodes) == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "no nodes are selected")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "no nodes are selected")
 	}
 	if err := c.checkConfig(template); err != nil {
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
 	errs := make([]error, len(nodes))
 	var runs sync.WaitGroup

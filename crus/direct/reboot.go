@@ -147,7 +147,7 @@ func (c *Client) setImage(ctx context.Context, xname string, image Image) error 
 	update := func() error {
 		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {
 			if strings.Contains(e.Params, "metal.") {
-				return lifecycle.Errorf(lifecycle.Precondition, "", xname, "this is a management node, by its boot parameters: take it out of the group")
+				return lifecycle.WrapHost(lifecycle.Precondition.Errorf("this is a management node, by its boot parameters: take it out of the group"), xname)
 			}
 			e.Kernel, e.Initrd, e.Params = image.Kernel, image.Initrd, image.Params
 			return nil

@@ -51,14 +51,14 @@ func New(cfg Config) *Client {
 // Members implements [crus.Groups].
 func (c *Client) Members(ctx context.Context, label string) ([]string, error) {
 	list, err := c.listMembers(ctx, label)
-	return list, lifecycle.Wrap(err, "hsm.Members", "")
+	return list, lifecycle.WrapOp(err, "hsm.Members")
 }
 
 func membersPath(label string) string { return "/groups/" + url.PathEscape(label) + "/members" }
 
 func (c *Client) listMembers(ctx context.Context, label string) ([]string, error) {
 	if label == "" {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the group has no label")
+		return nil, lifecycle.Invalid.Errorf("the group has no label")
 	}
 	var answer struct {
 		IDs []string `json:"ids"`
@@ -69,12 +69,12 @@ func (c *Client) listMembers(ctx context.Context, label string) ([]string, error
 
 // Add implements [crus.Groups]. HSM takes one node at a time.
 func (c *Client) Add(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.Wrap(c.setMembership(ctx, label, xnames, true), "hsm.Add", "")
+	return lifecycle.WrapOp(c.setMembership(ctx, label, xnames, true), "hsm.Add")
 }
 
 // Remove implements [crus.Groups]. HSM takes one node at a time.
 func (c *Client) Remove(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.Wrap(c.setMembership(ctx, label, xnames, false), "hsm.Remove", "")
+	return lifecycle.WrapOp(c.setMembership(ctx, label, xnames, false), "hsm.Remove")
 }
 
 // setMembership adds nodes to the group, or removes them.
@@ -113,7 +113,7 @@ func (c *Client) NodeNames(ctx context.Context, xnames []string) ([]string, erro
 	if slices.ContainsFunc(xnames, func(x string) bool { return c.nids[x] == "" }) {
 		all, err := c.listNodes(ctx)
 		if err != nil {
-			return nil, lifecycle.Wrap(err, "hsm.NodeNames", "")
+			return nil, lifecycle.WrapOp(err, "hsm.NodeNames")
 		}
 		c.nids = map[string]string{}
 		for _, node := range all {
@@ -138,7 +138,7 @@ func (c *Client) RoleMembers(ctx context.Context, role string) (xnames []string,
 			xnames = append(xnames, node.ID)
 		}
 	}
-	return xnames, lifecycle.Wrap(err, "hsm.RoleMembers", "")
+	return xnames, lifecycle.WrapOp(err, "hsm.RoleMembers")
 }
 
 type component struct {

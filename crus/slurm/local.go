@@ -35,5 +35,5 @@ func (Local) Run(ctx context.Context, _ lifecycle.Node, cmd lifecycle.Command) (
 		err = &lifecycle.ExitError{Command: cmd.Name, Status: exit.ExitCode(), Stderr: stderr.String()}
 		return lifecycle.Result{Stderr: stderr.Bytes()}, &lifecycle.Error{Kind: lifecycle.Internal, Err: err}
 	}
-	return lifecycle.Result{}, lifecycle.Errorf(lifecycle.Unknown, "", "", "%s was interrupted: %w", cmd.Name, err)
+	return lifecycle.Result{}, lifecycle.Unknown.Errorf("%s was interrupted: %w", cmd.Name, err)
 }

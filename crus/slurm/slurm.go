@@ -78,7 +78,7 @@ const maxListBytes = 100_000
 // Nodes implements [crus.WLM].
 func (c *Client) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
 	nodes, err := c.readNodes(ctx, xnames)
-	return nodes, lifecycle.Wrap(err, "slurm.Nodes", "")
+	return nodes, lifecycle.WrapOp(err, "slurm.Nodes")
 }
 
 func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, error) {
@@ -167,11 +167,11 @@ func (c *Client) checkVersion(ctx context.Context) error {
 func (c *Client) Partition(ctx context.Context, partition string) (nodes []string, err error) {
 	const op = "slurm.Partition"
 	if c.cfg.Names != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, op, "", "this site names nodes by xnames: select them by a group")
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "this site names nodes by xnames: select them by a group")
 	}
 	out, err := c.showNodes(ctx)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, op, "")
+		return nil, lifecycle.WrapOp(err, op)
 	}
 	for line := range strings.Lines(out) {
 		name, _, ok := parseNodeLine(line)
@@ -180,7 +180,7 @@ func (c *Client) Partition(ctx context.Context, partition string) (nodes []strin
 		}
 	}
 	if len(nodes) == 0 {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, op, "", "no node is in the partition %q: see sinfo --all", partition)
+		return nil, lifecycle.OpErrorf(lifecycle.NotFound, op, "no node is in the partition %q: see sinfo --all", partition)
 	}
 	return nodes, nil
 }
@@ -197,11 +197,11 @@ func (c *Client) slurmNames(ctx context.Context, xnames []string) (names []strin
 		}
 	}
 	if len(names) != len(xnames) {
-		return nil, lifecycle.Errorf(lifecycle.Internal, "", "", "Config.Names returned %d names for %d nodes", len(names), len(xnames))
+		return nil, lifecycle.Internal.Errorf("Config.Names returned %d names for %d nodes", len(names), len(xnames))
 	}
 	for _, name := range names {
 		if name != "" && !nodeName.MatchString(name) || strings.EqualFold(name, "all") {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not the name of a node in Slurm", name)
+			return nil, lifecycle.Invalid.Errorf("%q is not the name of a node in Slurm", name)
 		}
 	}
 	return names, nil
@@ -229,17 +229,17 @@ func chunkNodeLists(names []string) []string {
 
 // Drain implements [crus.WLM].
 func (c *Client) Drain(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.Wrap(c.updateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "slurm.Drain", "")
+	return lifecycle.WrapOp(c.updateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "slurm.Drain")
 }
 
 // Undrain implements [crus.WLM].
 func (c *Client) Undrain(ctx context.Context, xnames []string) error {
-	return lifecycle.Wrap(c.updateNodes(ctx, xnames, "State=UNDRAIN"), "slurm.Undrain", "")
+	return lifecycle.WrapOp(c.updateNodes(ctx, xnames, "State=UNDRAIN"), "slurm.Undrain")
 }
 
 // Fail implements [crus.WLM].
 func (c *Client) Fail(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.Wrap(c.updateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail", "")
+	return lifecycle.WrapOp(c.updateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail")
 }
 
 // Resume implements [crus.WLM].
@@ -252,7 +252,7 @@ func (c *Client) Resume(ctx context.Context, xnames []string) error {
 			err = nil
 		}
 	}
-	return lifecycle.Wrap(err, "slurm.Resume", "")
+	return lifecycle.WrapOp(err, "slurm.Resume")
 }
 
 func (c *Client) updateNodes(ctx context.Context, xnames []string, change ...string) error {
@@ -261,7 +261,7 @@ func (c *Client) updateNodes(ctx context.Context, xnames []string, change ...str
 		return err
 	}
 	if i := slices.Index(names, ""); i >= 0 {
-		return lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has no name in Slurm: correct Config.Names", xnames[i])
+		return lifecycle.NotFound.Errorf("%s has no name in Slurm: correct Config.Names", xnames[i])
 	}
 	for _, list := range chunkNodeLists(names) {
 		if _, err := c.runCommand(ctx, Update, append([]string{"update", "NodeName=" + list}, change...)...); err != nil {

@@ -18,7 +18,7 @@ func (c *Client) Add(ctx context.Context, peer string) (added etcd.Member, err e
 	const op = "etcdv3.Add"
 	urls := strings.Split(peer, ",")
 	if _, err := types.NewURLs(urls); err != nil {
-		return added, lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not a peer URL: want one such as https://10.252.1.9:2380: %w", peer, err)
+		return added, lifecycle.OpErrorf(lifecycle.Invalid, op, "%q is not a peer URL: want one such as https://10.252.1.9:2380: %w", peer, err)
 	}
 	err = c.changeMembership(ctx, 0, func(ctx context.Context, client *clientv3.Client) error {
 		answer, err := client.MemberAdd(ctx, urls)
@@ -27,15 +27,15 @@ func (c *Client) Add(ctx context.Context, peer string) (added etcd.Member, err e
 		}
 		return err
 	})
-	return added, lifecycle.Wrap(err, op, "")
+	return added, lifecycle.WrapOp(err, op)
 }
 
 // Remove implements [etcd.Cluster].
 func (c *Client) Remove(ctx context.Context, id uint64) error {
-	return lifecycle.Wrap(c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
+	return lifecycle.WrapOp(c.changeMembership(ctx, id, func(ctx context.Context, client *clientv3.Client) error {
 		_, err := client.MemberRemove(ctx, id)
 		return err
-	}), "etcdv3.Remove", "")
+	}), "etcdv3.Remove")
 }
 
 // changeMembership sends a membership change once, to a healthy member other than the leaving one. The leaving member would exit before it can respond.
@@ -46,14 +46,14 @@ func (c *Client) changeMembership(ctx context.Context, leaving uint64, send func
 	}
 	i := slices.IndexFunc(v.statuses, func(a endpointStatus) bool { return a.err == nil && a.member != leaving })
 	if i < 0 {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "no other member of the etcd cluster answers: repair the others first")
+		return lifecycle.Precondition.Errorf("no other member of the etcd cluster answers: repair the others first")
 	}
 	err = c.withClient(ctx, v.statuses[i].endpoint, v.tls, send)
 	switch lifecycle.KindOf(err) {
 	case "", lifecycle.NotFound, lifecycle.Conflict, lifecycle.Precondition, lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated:
 		return err
 	}
-	return lifecycle.Errorf(lifecycle.Unknown, "", "", "the request was sent to %s, and its answer was lost: %w", v.statuses[i].endpoint, unwrapCause(err))
+	return lifecycle.Unknown.Errorf("the request was sent to %s, and its answer was lost: %w", v.statuses[i].endpoint, unwrapCause(err))
 }
 
 // unwrapCause returns the cause of a lifecycle error, without its kind.

@@ -51,7 +51,7 @@ func (c *Client) probeCluster(ctx context.Context) (clusterView, error) {
 	}
 	for _, a := range v.statuses {
 		if a.err == nil && a.cluster != v.statuses[first].cluster {
-			return v, lifecycle.Errorf(lifecycle.Conflict, "", "", "%s and %s belong to different etcd clusters: find out which one is wrong, and stop etcd there",
+			return v, lifecycle.Conflict.Errorf("%s and %s belong to different etcd clusters: find out which one is wrong, and stop etcd there",
 				v.statuses[first].endpoint, a.endpoint)
 		}
 	}
@@ -89,7 +89,7 @@ func noQuorumError(answers []endpointStatus) error {
 	if kind == lifecycle.Timeout {
 		kind = lifecycle.Unavailable
 	}
-	return lifecycle.Errorf(kind, "", "", "etcd has no quorum, or cannot be reached: %s", strings.Join(said, "; "))
+	return kind.Errorf("etcd has no quorum, or cannot be reached: %s", strings.Join(said, "; "))
 }
 
 func (c *Client) probeEndpoints(ctx context.Context, endpoints []string, secure *tls.Config) []endpointStatus {
@@ -133,14 +133,14 @@ func (c *Client) probeEndpoint(ctx context.Context, endpoint string, secure *tls
 func (c *Client) withClient(ctx context.Context, endpoint string, secure *tls.Config, f func(context.Context, *clientv3.Client) error) error {
 	client, err := dialEndpoint(endpoint, secure)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%w", err)
+		return lifecycle.Invalid.Errorf("%w", err)
 	}
 	defer func() { _ = client.Close() }()
 	call, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	err = f(call, client)
 	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.Code(err) == codes.DeadlineExceeded) { // gRPC's timer may fire first
-		return lifecycle.Errorf(lifecycle.Timeout, "", "", "no answer in %v", c.cfg.Timeout)
+		return lifecycle.Timeout.Errorf("no answer in %v", c.cfg.Timeout)
 	}
 	return c.loginConfig().ClassifyError(err)
 }

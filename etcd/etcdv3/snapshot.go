@@ -13,7 +13,7 @@ import (
 
 // Snapshot implements [etcd.Cluster]. There is no overall time limit. If the member sends no data for [Config].Timeout, the error is Unavailable.
 func (c *Client) Snapshot(ctx context.Context, w io.Writer) error {
-	return lifecycle.Wrap(c.streamSnapshot(ctx, w), "etcdv3.Snapshot", "")
+	return lifecycle.WrapOp(c.streamSnapshot(ctx, w), "etcdv3.Snapshot")
 }
 
 func (c *Client) streamSnapshot(ctx context.Context, w io.Writer) error {
@@ -29,7 +29,7 @@ func (c *Client) streamSnapshot(ctx context.Context, w io.Writer) error {
 	defer func() { _ = client.Close() }()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silent := lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s sent nothing for %v", from, c.cfg.Timeout)
+	silent := lifecycle.Unavailable.Errorf("%s sent nothing for %v", from, c.cfg.Timeout)
 	idle := time.AfterFunc(c.cfg.Timeout, func() { cancel(silent) })
 	defer idle.Stop()
 	stream, err := client.SnapshotWithVersion(ctx)

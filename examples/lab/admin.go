@@ -65,7 +65,7 @@ func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
 		dec.DisallowUnknownFields()
 		err := dec.Decode(&v)
 		if err != nil {
-			err = lifecycle.Errorf(lifecycle.Invalid, "", "", "want a body such as %s: %w", example, err)
+			err = lifecycle.Invalid.Errorf("want a body such as %s: %w", example, err)
 		} else {
 			err = open(v)
 		}
@@ -83,7 +83,7 @@ var intOrPercentPattern = regexp.MustCompile(`^[0-9]{1,6}%?$`)
 
 func (l *Lab) addBudget(b Budget) error {
 	if b.Name == "" || !intOrPercentPattern.MatchString(b.MaxUnavailable+b.MinAvailable) || b.MaxUnavailable != "" && b.MinAvailable != "" {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
+		return lifecycle.Invalid.Errorf("give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
 	}
 	l.cluster.Kubernetes().AddBudget(kube.Budget{
 		Meta: kube.Meta{Namespace: b.Namespace, Name: b.Name}, Selector: &kube.Selector{MatchLabels: b.Labels},
@@ -115,14 +115,14 @@ func (l *Lab) uncordonNode(c Cordon) error {
 
 func (l *Lab) checkKubernetesNode(node string) error {
 	if _, ok := l.cluster.Kubernetes().Node(node); !ok {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no node %q in the lab's Kubernetes", node)
+		return lifecycle.Invalid.Errorf("there is no node %q in the lab's Kubernetes", node)
 	}
 	return nil
 }
 
 func (l *Lab) lockBMC(k Lock) error {
 	if l.cluster.Machine(k.Node) == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no node of this lab", k.Node)
+		return lifecycle.Invalid.Errorf("%q is no node of this lab", k.Node)
 	}
 	l.cluster.LockBMC(k.Node, k.By, k.Why)
 	return nil

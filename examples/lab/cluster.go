@@ -23,7 +23,7 @@ func (c *Config) validate() error {
 	}
 	c.Release = cmp.Or(c.Release, fakes.CSM12)
 	invalid := func(format string, args ...any) error {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", format, args...)
+		return lifecycle.Invalid.Errorf(format, args...)
 	}
 	counted := c.Masters != 0 || c.Workers != 0 || c.Storage != 0 || len(c.Nodes) > 0
 	switch {
@@ -69,7 +69,7 @@ func (l *Lab) createCluster() (sls []byte, err error) {
 			return nil, err
 		}
 		if layout.Nodes, err = fakes.NodesFromSLS(bytes.NewReader(sls)); err != nil {
-			return nil, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s: %w", l.cfg.SLS, err)
+			return nil, lifecycle.KindOf(err).Errorf("%s: %w", l.cfg.SLS, err)
 		}
 	}
 	l.cluster = fakes.New(layout)
@@ -89,7 +89,7 @@ func (l *Lab) createCluster() (sls []byte, err error) {
 		return nil, err
 	}
 	if err := l.cluster.LoadBSS(bytes.NewReader(dump)); err != nil {
-		return nil, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%s: %w", l.cfg.BSS, err)
+		return nil, lifecycle.KindOf(err).Errorf("%s: %w", l.cfg.BSS, err)
 	}
 	for _, n := range l.nodes { // of a dump, which may have been taken while a node was armed
 		if l.readNodeState(n).Armed {
@@ -103,7 +103,7 @@ func (l *Lab) createCluster() (sls []byte, err error) {
 func readDump(path string) ([]byte, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the dump cannot be read: %w", err)
+		return nil, lifecycle.Invalid.Errorf("the dump cannot be read: %w", err)
 	}
 	return text, nil
 }

@@ -98,7 +98,7 @@ func (l *Lab) Nodes() []Node {
 	return all
 }
 
-// testNodeState reads the cluster's own description of a node. A request over SSH or HTTP would use up armed faults, and the cluster
+// readNodeState reads the cluster's own description of a node. A request over SSH or HTTP would use up armed faults, and the cluster
 // would record the request.
 func (l *Lab) readNodeState(n lifecycle.Node) Node {
 	m := l.cluster.Machine(n.Name)
@@ -136,7 +136,7 @@ var (
 // InjectFault arms a fault. The error is Invalid for a fault that cannot happen in a lab.
 func (l *Lab) InjectFault(f Fault) error {
 	if err := l.checkFault(f); err != nil {
-		return lifecycle.Wrap(err, "lab.Arm", "")
+		return lifecycle.WrapOp(err, "lab.Arm")
 	}
 	match := fakes.Match{Op: f.Op, Host: f.Host, Name: f.Name, Count: f.Count, Skip: f.After}
 	switch f.Kind {
@@ -166,7 +166,7 @@ func (l *Lab) InjectFault(f Fault) error {
 
 func (l *Lab) checkFault(f Fault) error {
 	invalid := func(format string, args ...any) error {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", format, args...)
+		return lifecycle.Invalid.Errorf(format, args...)
 	}
 	known := slices.ContainsFunc(l.nodes, func(n lifecycle.Node) bool { return n.Name == f.Host })
 	timed := f.Kind == Slow || f.Kind == Late

@@ -75,14 +75,14 @@ func randomHex(n int) string {
 func (l *Lab) openDir(ctx context.Context) error {
 	dir, err := filepath.Abs(l.cfg.Dir)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no directory: %w", l.cfg.Dir, err)
+		return lifecycle.Invalid.Errorf("%q is no directory: %w", l.cfg.Dir, err)
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return wrapWriteError(err)
 	}
 	l.dir = dir
 	if gateway, ok := l.findRunningLab(ctx); ok {
-		return lifecycle.Errorf(lifecycle.Conflict, "", "", "another lab serves %s at %s: end it, or choose another directory", dir, gateway)
+		return lifecycle.Conflict.Errorf("another lab serves %s at %s: end it, or choose another directory", dir, gateway)
 	}
 	return nil
 }
@@ -235,5 +235,5 @@ func wrapWriteError(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		kind = lifecycle.Denied
 	}
-	return lifecycle.Errorf(kind, "", "", "choose a directory that can be written: %w", err)
+	return kind.Errorf("choose a directory that can be written: %w", err)
 }

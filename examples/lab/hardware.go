@@ -21,19 +21,19 @@ func (l *Lab) replacePart(r Replacement) error {
 	m := l.cluster.Machine(r.Node)
 	switch {
 	case m == nil:
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is no node of this lab", r.Node)
+		return lifecycle.Invalid.Errorf("%q is no node of this lab", r.Node)
 	case r.Part == "board":
 		m.ReplaceBoard()
 		return nil
 	case r.Part == "disks":
 		return m.ReplaceDisks()
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", `the part %q is unknown: want "board" or "disks"`, r.Part)
+	return lifecycle.Invalid.Errorf(`the part %q is unknown: want "board" or "disks"`, r.Part)
 }
 
 func (l *Lab) breakImage(b BrokenImage) error {
 	if !strings.HasPrefix(b.Image, "ncn-images/") && !strings.HasPrefix(b.Image, "boot-images/") {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the image %q is no path below ncn-images or boot-images", b.Image)
+		return lifecycle.Invalid.Errorf("the image %q is no path below ncn-images or boot-images", b.Image)
 	}
 	l.cluster.BreakBootImage(b.Image)
 	return nil

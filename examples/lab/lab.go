@@ -82,7 +82,7 @@ func Start(ctx context.Context, cfg Config) (*Lab, error) {
 	l := &Lab{cfg: cfg}
 	l.base, l.cancel = context.WithCancel(context.Background())
 	if err := l.start(ctx); err != nil {
-		return nil, lifecycle.Wrap(errors.Join(err, l.Close()), op, "")
+		return nil, lifecycle.WrapOp(errors.Join(err, l.Close()), op)
 	}
 	l.cfg.Log.Info("the lab is up", "site", l.SiteFile(), "nodes", len(l.nodes), "speed", l.cfg.Speed)
 	return l, nil
@@ -146,7 +146,7 @@ func (l *Lab) Close() error {
 	for i := len(closers) - 1; i >= 0; i-- {
 		errs = append(errs, closers[i]())
 	}
-	return lifecycle.Wrap(errors.Join(errs...), "lab.Close", "")
+	return lifecycle.WrapOp(errors.Join(errs...), "lab.Close")
 }
 
 // SiteFile returns the path of the site file, which package site loads.
@@ -290,7 +290,7 @@ func (l *Lab) serveHTTP(ctx context.Context, f *accessInfo, sls []byte) error {
 func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure *tls.Config) (url string, err error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", loopback)
 	if err != nil {
-		return "", lifecycle.Errorf(lifecycle.Unavailable, "", "", "listen on loopback: %w", err)
+		return "", lifecycle.Unavailable.Errorf("listen on loopback: %w", err)
 	}
 	srv := &http.Server{
 		Handler:           l.trackRequests(handler),

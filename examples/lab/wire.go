@@ -151,7 +151,7 @@ func ReadWire(path string) ([]Event, error) {
 		}
 		var e Event
 		if err := json.Unmarshal(line, &e); err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "lab.ReadWire", "", "line %d of %s is no event: %w", len(events)+1, path, err)
+			return nil, lifecycle.OpErrorf(lifecycle.Invalid, "lab.ReadWire", "line %d of %s is no event: %w", len(events)+1, path, err)
 		}
 		events = append(events, e)
 	}

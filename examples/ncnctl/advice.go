@@ -82,7 +82,7 @@ func (a *app) listNextCommands(ctx context.Context, s job.Status) []string {
 	case s.State == lifecycle.StateOpen:
 		next = append(next, a.formatCommand("continue", s.ID))
 		if s.Kind == crus.JobKind && countState(s, job.HostRunning) > 0 {
-			cancel := a.formatCommand("cancel", s.ID, "--because", "TEXT")
+			cancel := a.formatCommand("cancel", s.ID, "--reason", "TEXT")
 			next = append(next, cancel+"   # or return drained nodes to service")
 		}
 	case s.State != lifecycle.StateDone && !isSingleRun:

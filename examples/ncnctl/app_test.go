@@ -134,12 +134,12 @@ func TestExitCodes(t *testing.T) {
 		"canceled":                  {in(lifecycle.StateCanceled, lifecycle.Canceled), exitFailed},
 		"stopped":                   {in(lifecycle.StateOpen, lifecycle.Canceled), exitFailed},
 		"refused":                   {in(lifecycle.StateRefused, lifecycle.Unavailable), exitRefused},
-		"invalid, no run":           {lifecycle.Errorf(lifecycle.Invalid, "op", "", "no"), exitRefused},
-		"a run that has ended":      {lifecycle.Errorf(lifecycle.Precondition, "op", "", "ended"), exitRefused},
-		"unavailable, no run":       {lifecycle.Errorf(lifecycle.Unavailable, "op", "", "down"), exitFailed},
+		"invalid, no run":           {lifecycle.OpErrorf(lifecycle.Invalid, "op", "no"), exitRefused},
+		"a run that has ended":      {lifecycle.OpErrorf(lifecycle.Precondition, "op", "ended"), exitRefused},
+		"unavailable, no run":       {lifecycle.OpErrorf(lifecycle.Unavailable, "op", "down"), exitFailed},
 		"undecided":                 {in(lifecycle.StateUnknown, lifecycle.Unknown), exitNeedsHuman},
 		"needs a person":            {in(lifecycle.StateNeedsHuman, lifecycle.Denied), exitNeedsHuman},
-		"unknown, no run":           {lifecycle.Errorf(lifecycle.Unknown, "op", "", "lost"), exitNeedsHuman},
+		"unknown, no run":           {lifecycle.OpErrorf(lifecycle.Unknown, "op", "lost"), exitNeedsHuman},
 		"held":                      {held, exitLocked},
 		"held, found when planning": {in(lifecycle.StateRefused, held), exitLocked},
 		"none of ours":              {errors.New("x"), exitFailed},
@@ -151,7 +151,7 @@ func TestExitCodes(t *testing.T) {
 // The cause comes first, on one line, without the names of Go functions and the state of the run.
 func TestReportGivesTheCauseFirst(t *testing.T) {
 	step := &lifecycle.Error{Op: "lifecycle.Step", Step: "wipe", Kind: lifecycle.Precondition, Err: errors.Join(
-		lifecycle.Errorf(lifecycle.Precondition, "ncn.disks", "", "a disk is mounted"), errors.New("nobody answers\x1b[2J"),
+		lifecycle.OpErrorf(lifecycle.Precondition, "ncn.disks", "a disk is mounted"), errors.New("nobody answers\x1b[2J"),
 	)}
 	var said syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
@@ -164,7 +164,7 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 
 func TestWords(t *testing.T) {
 	a := &app{globalFlags: globalFlags{Site: "my site.yaml"}}
-	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --because 'it'\''s late'`, a.formatCommand("cancel", "r-1", "--because", "it's late"))
+	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --reason 'it'\''s late'`, a.formatCommand("cancel", "r-1", "--reason", "it's late"))
 	a.Site = defaultSite
 	require.Equal(t, "ncnctl jobs", a.formatCommand("jobs"))
 	require.Equal(t, "a\uFFFD[31mred b", sanitizeLine("a\x1b[31mred\nb"))

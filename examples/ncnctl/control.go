@@ -42,7 +42,7 @@ func (a *app) controlHosts(id string, lists []string, send func(host string) err
 	var refusals []error
 	for _, host := range hosts {
 		if err := send(host); err != nil {
-			refusals = append(refusals, lifecycle.Wrap(err, "", host))
+			refusals = append(refusals, lifecycle.WrapHost(err, host))
 			continue
 		}
 		a.printStatus("%s %s: requested", a.name, sanitizeLine(host))
@@ -118,7 +118,7 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 
 // reasonFlag is the flag with the reason of a request.
 type reasonFlag struct {
-	Because string `required:"" placeholder:"TEXT" help:"Reason, for the records."`
+	Reason string `required:"" placeholder:"TEXT" help:"Reason, for the records."`
 }
 
 type pauseCmd struct {
@@ -131,7 +131,7 @@ type pauseCmd struct {
 func (*pauseCmd) Help() string {
 	return "The whole job pauses, also when a host stands for it. Running hosts go on to their end. With hosts " +
 		"after the job, only these are held back.\n\n" +
-		formatExamples("pause ID --because 'a storm'", "pause ID ncn-w004 --because 'in use until noon'")
+		formatExamples("pause ID --reason 'a storm'", "pause ID ncn-w004 --reason 'in use until noon'")
 }
 
 // Run pauses the job, or holds hosts.
@@ -141,9 +141,9 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		return err
 	}
 	if len(c.Hosts) > 0 {
-		return a.controlHosts(id, c.prependHost(host), func(h string) error { return jobs.Hold(ctx, id, h, c.Because) })
+		return a.controlHosts(id, c.prependHost(host), func(h string) error { return jobs.Hold(ctx, id, h, c.Reason) })
 	}
-	if err := jobs.Pause(ctx, id, c.Because); err != nil {
+	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
 		return withAdvice("", err, a.formatCommand("show", id))
 	}
 	a.printStatus("job %s starts no further host; running hosts go on\nnext: %s", id, a.formatCommand("continue", id))
@@ -159,7 +159,7 @@ type skipCmd struct {
 // Help shows examples.
 func (*skipCmd) Help() string {
 	return "The hosts must not have begun, or must have failed. A failed host stays as it is.\n\n" +
-		formatExamples("skip ncn-w003 --because 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --because 'in use'")
+		formatExamples("skip ncn-w003 --reason 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --reason 'in use'")
 }
 
 // Run makes the job go on without some hosts.
@@ -172,7 +172,7 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if len(hosts) == 0 {
 		return lifecycle.Invalid.Errorf("name the hosts of job %s to skip", id)
 	}
-	if err := a.controlHosts(id, hosts, func(h string) error { return jobs.Skip(ctx, id, h, c.Because) }); err != nil {
+	if err := a.controlHosts(id, hosts, func(h string) error { return jobs.Skip(ctx, id, h, c.Reason) }); err != nil {
 		return err
 	}
 	if status, err := jobs.Get(ctx, id); err == nil && status.State != lifecycle.StateOpen {
@@ -189,7 +189,7 @@ type cancelCmd struct {
 // Help says what a cancellation leaves.
 func (*cancelCmd) Help() string {
 	return "The whole job ends, also when a host is named. The final steps of running hosts still run, for example " +
-		"to disarm a node. Other steps are not undone.\n\n" + formatExamples("cancel ID --because 'wrong rack'")
+		"to disarm a node. Other steps are not undone.\n\n" + formatExamples("cancel ID --reason 'wrong rack'")
 }
 
 // Run cancels the job, and ends it here unless another process runs it.
@@ -198,7 +198,7 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if err != nil {
 		return err
 	}
-	if err := jobs.Cancel(ctx, id, c.Because); err != nil {
+	if err := jobs.Cancel(ctx, id, c.Reason); err != nil {
 		return withAdvice("", err, a.formatCommand("show", id))
 	}
 	err = a.runJob(ctx, jobs, id)

@@ -39,7 +39,7 @@
 //	ncnctl version
 //	ncnctl completion bash|zsh|fish
 //
-// The commands pause, skip and cancel need a reason, --because TEXT. The command doctor fails if a
+// The commands pause, skip and cancel need a reason, --reason TEXT. The command doctor fails if a
 // check fails, a node is not back, or its upgrade lacks a prerequisite.
 //
 // The site file describes the cluster (--site, default site.yaml; see docs/site-file.md). Data goes to
@@ -62,7 +62,7 @@
 // # Draining
 //
 // A drain waits for disruption budgets, except in the namespaces of --delete. After the time of
-// --for, the drain fails and undoes its cordon. Pods without a controller are refused. An
+// --time-limit, the drain fails and undoes its cordon. Pods without a controller are refused. An
 // administrator's cordon is always kept. Other commands have these flags with the prefix "drain-".
 //
 // # Ctrl-C

@@ -19,20 +19,20 @@ import (
 
 // drainFlags has the flags that say how a node is drained.
 type drainFlags struct {
-	For          time.Duration     `placeholder:"TIME" help:"Time limit for the drain. Default: 15m."`
-	Grace        *int64            `placeholder:"SECONDS" help:"Grace period for all pods. Default: each pod's own."`
+	TimeLimit    time.Duration     `placeholder:"TIME" help:"Time limit for the drain. Default: 15m."`
+	GracePeriod  *int64            `placeholder:"SECONDS" help:"Grace period for all pods. Default: each pod's own."`
 	KeepEmptyDir bool              `help:"Refuse pods with data in emptyDir volumes. Default: that data is lost."`
 	Skip         []string          `placeholder:"NAMESPACE" help:"Do not evict the pods of this namespace."`
-	Delete       map[string]string `placeholder:"NAMESPACE=BECAUSE" mapsep:"none" help:"Delete pods that budgets keep."`
+	Delete       map[string]string `placeholder:"NAMESPACE=REASON" mapsep:"none" help:"Delete pods that budgets keep."`
 }
 
 // toDrainArgs returns the flags in the form of package ncn, or nil if none was given.
 func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
-	if len(d.Skip) == 0 && len(d.Delete) == 0 && d.For == 0 && d.Grace == nil && !d.KeepEmptyDir {
+	if len(d.Skip) == 0 && len(d.Delete) == 0 && d.TimeLimit == 0 && d.GracePeriod == nil && !d.KeepEmptyDir {
 		return nil, nil
 	}
-	if d.For%time.Second != 0 {
-		return nil, lifecycle.Invalid.Errorf("%v is no time for a drain: want whole seconds, such as 30m", d.For)
+	if d.TimeLimit%time.Second != 0 {
+		return nil, lifecycle.Invalid.Errorf("%v is no time for a drain: want whole seconds, such as 30m", d.TimeLimit)
 	}
 	rules := map[string]kube.Rule{}
 	for namespace, because := range d.Delete {
@@ -44,8 +44,8 @@ func (d drainFlags) toDrainArgs() (*ncn.DrainArgs, error) {
 		}
 		rules[namespace] = kube.Rule{Action: kube.Skip}
 	}
-	policy := kube.Policy{GraceSeconds: d.Grace, EmptyDir: !d.KeepEmptyDir, Namespaces: rules}
-	return &ncn.DrainArgs{Policy: policy, Seconds: int(d.For.Seconds())}, nil
+	policy := kube.Policy{GraceSeconds: d.GracePeriod, EmptyDir: !d.KeepEmptyDir, Namespaces: rules}
+	return &ncn.DrainArgs{Policy: policy, Seconds: int(d.TimeLimit.Seconds())}, nil
 }
 
 type drainCmd struct {
@@ -58,7 +58,7 @@ type drainCmd struct {
 func (*drainCmd) Help() string {
 	return "--dry-run shows which pods would be evicted, and which would block the drain.\n\n" + formatExamples(
 		"drain ncn-w001 --dry-run",
-		"drain ncn-w001 --for 30m --delete 'ci=the builds start again'",
+		"drain ncn-w001 --time-limit 30m --delete 'ci=the builds start again'",
 	) + stopHelp
 }
 

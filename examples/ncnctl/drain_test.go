@@ -12,7 +12,7 @@ import (
 )
 
 func TestDrainFlags(t *testing.T) {
-	args, err := parseArgs(t, "rebuild", "ncn-w001", "--drain-for", "30m", "--drain-grace", "5", "--drain-keep-empty-dir",
+	args, err := parseArgs(t, "rebuild", "ncn-w001", "--drain-time-limit", "30m", "--drain-grace-period", "5", "--drain-keep-empty-dir",
 		"--drain-skip", "a", "--drain-skip", "b", "--drain-delete", "c=it, is = agreed", "--drain-delete", "d=too",
 	).Rebuild.Drain.toDrainArgs()
 	require.NoError(t, err)
@@ -24,7 +24,7 @@ func TestDrainFlags(t *testing.T) {
 		},
 	}}, args)
 
-	args, err = parseArgs(t, "drain", "ncn-w001", "--for", "1m").Drain.Drain.toDrainArgs()
+	args, err = parseArgs(t, "drain", "ncn-w001", "--time-limit", "1m").Drain.Drain.toDrainArgs()
 	require.NoError(t, err)
 	require.True(t, args.EmptyDir, "one flag leaves the defaults of the others")
 	args, err = drainFlags{}.toDrainArgs()

@@ -89,7 +89,7 @@ func (*rebuildCmd) Help() string {
 		"rebuild ncn-w001 --dry-run",
 		"rebuild ncn-w001 --image ncn-images/k8s:0.1.110",
 		"rebuild ncn-m002 --unreachable",
-		"rebuild --all --role worker --width 2 --canary 1",
+		"rebuild --all --role worker --max-concurrent 2 --canary 1",
 	) + stopHelp
 }
 
@@ -112,7 +112,7 @@ type upgradeCmd struct {
 // Help shows examples.
 func (*upgradeCmd) Help() string {
 	return "An upgrade rolls out images, after checking their prerequisites. It is not CSM's release upgrade.\n" +
-		"Storage nodes come first, then masters, one at a time. --width is for the workers.\n\n" + formatExamples(
+		"Storage nodes come first, then masters, one at a time. --max-concurrent is for the workers.\n\n" + formatExamples(
 		"upgrade --all --image ncn-images/k8s:0.1.110 --storage-image ncn-images/ceph:0.1.113",
 		"upgrade --all --dry-run --duration 40m",
 	) + stopHelp
@@ -176,13 +176,13 @@ func (c *powerCmd) Run(ctx context.Context, a *app) error {
 type stepCmd struct {
 	Name string `arg:"" enum:"${steps}" help:"Name of the step."`
 	nodeJob
-	Path   []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
-	From   string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: newest."`
-	Image  imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
-	Global map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: meta-data of Global in BSS."`
-	Suite  []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
-	For    time.Duration     `placeholder:"TIME" help:"validate: how long failed tests are repeated. Default: 1h."`
-	Once   bool              `help:"validate: run the tests once."`
+	Path      []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
+	From      string            `placeholder:"BACKUP" help:"restore, wipe: a backup, current or none. Default: newest."`
+	Image     imageFlag         `placeholder:"PATH:VERSION" help:"boot-parameters: image to boot next."`
+	Global    map[string]string `placeholder:"KEY=VALUE" mapsep:"none" help:"boot-parameters: meta-data of Global in BSS."`
+	Suite     []string          `help:"validate: test suite. May be repeated. Default: the suites of the node's role."`
+	TimeLimit time.Duration     `placeholder:"TIME" help:"validate: how long failed tests are repeated. Default: 1h."`
+	Once      bool              `help:"validate: run the tests once."`
 
 	Configuration string `placeholder:"NAME" help:"boot-parameters: CFS configuration for the next boot."`
 }
@@ -207,8 +207,8 @@ func (c *stepCmd) Run(ctx context.Context, a *app) error {
 		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value, GlobalData: parseValues(c.Global),
 		Configuration: c.Configuration,
 	}
-	if len(c.Suite) > 0 || c.For != 0 || c.Once {
-		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Seconds: int(c.For.Seconds()), Once: c.Once}
+	if len(c.Suite) > 0 || c.TimeLimit != 0 || c.Once {
+		spec.Validate = &ncn.ValidateArgs{Suites: c.Suite, Seconds: int(c.TimeLimit.Seconds()), Once: c.Once}
 	}
 	return c.submitSpec(ctx, a, spec)
 }

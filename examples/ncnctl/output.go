@@ -26,7 +26,7 @@ func translateAdvice(s string) string {
 	s = strings.ReplaceAll(s, "(allowErase)", "(reboot --erase)")
 	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
 	s = strings.ReplaceAll(s, "power.Allow", "the site file's bmcs.locks.allow")
-	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=BECAUSE (drain: --delete)")
+	s = ruleDelete.ReplaceAllString(s, "give --drain-delete NAMESPACE=REASON (drain: --delete)")
 	return missingTransports.ReplaceAllStringFunc(s, func(match string) string {
 		return "this needs " + strings.NewReplacer(
 			"Site.BSS", "gateway", "Site.Checks", "gateway", "Site.Power", "nodes.NAME.bmc",

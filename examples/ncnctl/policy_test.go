@@ -41,8 +41,8 @@ func FuzzWindow(f *testing.F) {
 }
 
 func TestPolicyFlags(t *testing.T) {
-	got := parseArgs(t, "reboot", "--all", "--width", "4", "--max-unavailable", "25%", "--canary", "1", "--wave", "2",
-		"--wave-growth", "1.5", "--soak", "10m", "--budget", "3,10%", "--not-before", "2030-01-31T18:00:00Z",
+	got := parseArgs(t, "reboot", "--all", "--max-concurrent", "4", "--max-unavailable", "25%", "--canary", "1", "--wave", "2",
+		"--wave-growth", "1.5", "--soak", "10m", "--failure-budget", "3,10%", "--not-before", "2030-01-31T18:00:00Z",
 		"--window", "Mon,Tue 22:00-05:00 Europe/Zurich").Reboot.Policy.toPolicy()
 	require.Equal(t, rollout.Policy{
 		MaxConcurrent: 4, MaxUnavailable: rollout.IntOrPercent{Percent: 25}, Canary: 1,

@@ -160,7 +160,7 @@ func (l *listeners) close() {
 func (l *listeners) startServer(srv *http.Server) error {
 	listener, err := new(net.ListenConfig).Listen(l.ctx, "tcp", srv.Addr)
 	if err != nil {
-		return lifecycle.Errorf(lifecycle.Unavailable, "server", "", "listen on %s: %w", srv.Addr, err)
+		return lifecycle.OpErrorf(lifecycle.Unavailable, "server", "listen on %s: %w", srv.Addr, err)
 	}
 	scheme := "http"
 	if srv.TLSConfig != nil {

@@ -36,7 +36,7 @@ sed 's/:8080$/:0/' "$dir/lab/server.yaml" >"$dir/lab/page.yaml"
 start "$dir/server.log" '"msg":"serving"' "$dir/bin/server" "$dir/lab/page.yaml"
 
 ctl() { "$dir/bin/ncnctl" --site "$dir/lab/site.yaml" "$@"; }
-ctl upgrade --all --width 2 --detach --confirm lab:9 >"$dir/ncnctl.log" 2>&1 || { cat "$dir/ncnctl.log" >&2; exit 1; }
+ctl upgrade --all --max-concurrent 2 --detach --confirm lab:9 >"$dir/ncnctl.log" 2>&1 || { cat "$dir/ncnctl.log" >&2; exit 1; }
 job=$(ctl jobs | awk 'NR == 2 { print $1 }')
 
 client=$(grep -A2 '"token"' "$dir/lab/credentials.json")
@@ -44,7 +44,7 @@ token=$(printf 'user = "%s:%s"\n' "$(field username <<<"$client")" "$(field pass
   curl --config - --fail --silent --show-error --data 'grant_type=client_credentials&scope=read' \
     "$(sed -n 's/^  url: //p' "$dir/lab/server.yaml")" | field access_token)
 url="$(field url <"$dir/server.log")/#job=$job&token=$token"
-printf '%s\n' "Try also: $dir/bin/ncnctl --site $dir/lab/site.yaml pause $job --because test" \
+printf '%s\n' "Try also: $dir/bin/ncnctl --site $dir/lab/site.yaml pause $job --reason test" \
   'Ctrl-C ends the lab. The page, with a token for one hour:' "$url"
 for opener in "${BROWSER:-}" xdg-open open; do
   if command -v "$opener" >/dev/null; then

@@ -45,7 +45,7 @@ type Locks struct {
 
 // Unlisted are BMCs that HSM does not know.
 type Unlisted struct {
-	Reason string   `json:"because"`
+	Reason string   `json:"reason"`
 	BMCs   []string `json:"bmcs"` // xnames
 }
 

@@ -44,7 +44,7 @@ func (b Boot) Config(ctx context.Context, log *slog.Logger) (bootsrv.Config, *ya
 	if b.Password != "" {
 		hash, err := os.ReadFile(b.Password)
 		if err != nil {
-			return cfg, nil, lifecycle.Errorf(lifecycle.Invalid, "site.Boot", "", "the file with the password's hash: %w", err)
+			return cfg, nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.Boot", "the file with the password's hash: %w", err)
 		}
 		cfg.Password = passhash.New(passhash.Config{Hash: lifecycle.NewSecret(strings.TrimSpace(string(hash)))}).Check
 		if _, err := cfg.Password(ctx, lifecycle.Secret{}); err != nil { // now, and not when the first password is tried
@@ -75,7 +75,7 @@ func (f *File) checkHSMNodes(wrong *fieldErrors) {
 func (s *Site) HSMNodes(log *slog.Logger) (*hsmnodes.Nodes, error) {
 	roles := s.File.HSMNodes
 	if roles == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "site.HSMNodes", "",
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "site.HSMNodes",
 			"the site file has no hsmNodes: name the roles that boot from here")
 	}
 	return hsmnodes.New(hsmnodes.Config{

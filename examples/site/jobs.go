@@ -47,12 +47,12 @@ func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
 
 // Maintenance says what maintenance sessions can do besides rebooting and rebuilding hosts.
 type Maintenance struct {
-	MaxConcurrent int                 `json:"width,omitempty"`    // hosts maintained at once. Default: 1
-	Plugins       map[string]Script   `json:"plugins,omitempty"`  // by plug-in: scripts that run on the host
-	Programs      map[string][]string `json:"programs,omitempty"` // by plug-in: a program and its arguments, see maintenance.Program
-	Folder        string              `json:"folder,omitempty"`   // for downloads; without it there are none
-	From          []string            `json:"from,omitempty"`     // hosts that downloads may come from; .example.com is all below it
-	Private       []netip.Prefix      `json:"private,omitempty"`  // addresses of such hosts that are not public
+	MaxConcurrent int                 `json:"maxConcurrent,omitempty"` // hosts maintained at once. Default: 1
+	Plugins       map[string]Script   `json:"plugins,omitempty"`       // by plug-in: scripts that run on the host
+	Programs      map[string][]string `json:"programs,omitempty"`      // by plug-in: a program and its arguments, see maintenance.Program
+	Folder        string              `json:"folder,omitempty"`        // for downloads; without it there are none
+	From          []string            `json:"from,omitempty"`          // hosts that downloads may come from; .example.com is all below it
+	Private       []netip.Prefix      `json:"private,omitempty"`       // addresses of such hosts that are not public
 
 	Workflows      map[string]ncn.Spec `json:"workflows,omitempty"`      // besides "default": see maintenance.Config
 	ArchivePlugins bool                `json:"archivePlugins,omitempty"` // see maintenance.Config

@@ -201,7 +201,7 @@ func TestBackendErrors(t *testing.T) {
 		t.Run(string(kind), func(t *testing.T) {
 			var s eventRecorder
 			m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-				return true, lifecycle.Errorf(kind, "test", "", "no")
+				return true, lifecycle.OpErrorf(kind, "test", "no")
 			}}
 			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnEvent = s.recordEvent })
 			c := openIPMISession(t, srv.Addr(), 3)

@@ -55,7 +55,7 @@ type Server struct {
 // for a missing Cluster, and [lifecycle.Unavailable] for an address that cannot be used.
 func Serve(cfg Config) (*Server, error) {
 	if cfg.Cluster == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "fakessh.Serve", "", "Config.Cluster is nil")
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakessh.Serve", "Config.Cluster is nil")
 	}
 	if cfg.Addr == "" {
 		cfg.Addr = "127.0.0.1:0"

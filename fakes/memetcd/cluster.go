@@ -167,16 +167,16 @@ func (c *Cluster) Members(ctx context.Context) (members []etcd.Member, err error
 // Add implements [etcd.Cluster].
 func (c *Cluster) Add(ctx context.Context, peer string) (added etcd.Member, err error) {
 	if !strings.HasPrefix(peer, "http://") && !strings.HasPrefix(peer, "https://") {
-		return added, lifecycle.Errorf(lifecycle.Invalid, "memetcd.Add", "", "%q is not a peer URL", peer)
+		return added, lifecycle.OpErrorf(lifecycle.Invalid, "memetcd.Add", "%q is not a peer URL", peer)
 	}
 	err = c.runCall(ctx, CallAdd, func() error {
 		started, voters := c.countStarted(0), len(c.members)+1
 		if (started < voters/2+1 && voters != 2) || voters > 2 && c.countConnected() < voters/2+1 {
-			return lifecycle.Errorf(lifecycle.Precondition, "memetcd.Add", "", "etcdserver: unhealthy cluster")
+			return lifecycle.OpErrorf(lifecycle.Precondition, "memetcd.Add", "etcdserver: unhealthy cluster")
 		}
 		for _, m := range c.members {
 			if m.Peer == peer {
-				return lifecycle.Errorf(lifecycle.Conflict, "memetcd.Add", "", "etcdserver: Peer URLs already exists")
+				return lifecycle.OpErrorf(lifecycle.Conflict, "memetcd.Add", "etcdserver: Peer URLs already exists")
 			}
 		}
 		added = etcd.Member{ID: c.newID(), Peer: peer}
@@ -191,11 +191,11 @@ func (c *Cluster) Remove(ctx context.Context, id uint64) error {
 	return c.runCall(ctx, CallRemove, func() error {
 		i := slices.IndexFunc(c.members, func(m etcd.Member) bool { return m.ID == id })
 		if i < 0 {
-			return lifecycle.Errorf(lifecycle.NotFound, "memetcd.Remove", "", "etcdserver: member not found")
+			return lifecycle.OpErrorf(lifecycle.NotFound, "memetcd.Remove", "etcdserver: member not found")
 		}
 		n, quorum := c.nodes[c.members[i].Name], (len(c.members)-1)/2+1
 		if c.countStarted(id) < quorum || n != nil && n.isAnswering() && c.countConnected()-1 < quorum {
-			return lifecycle.Errorf(lifecycle.Precondition, "memetcd.Remove", "", "etcdserver: unhealthy cluster")
+			return lifecycle.OpErrorf(lifecycle.Precondition, "memetcd.Remove", "etcdserver: unhealthy cluster")
 		}
 		if n != nil {
 			n.running = false
@@ -224,12 +224,12 @@ func (c *Cluster) runCall(ctx context.Context, call Call, effect func() error) e
 	}
 	return hook(ctx, call, func() error {
 		if err := c.waitForPaused(ctx); err != nil {
-			return lifecycle.Wrap(err, "memetcd", "")
+			return lifecycle.WrapOp(err, "memetcd")
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if down := c.listDown(); len(c.members)-len(down) < len(c.members)/2+1 {
-			return lifecycle.Errorf(lifecycle.Unavailable, "memetcd", "", "etcd has no quorum; no answer from %s", strings.Join(down, ", "))
+			return lifecycle.OpErrorf(lifecycle.Unavailable, "memetcd", "etcd has no quorum; no answer from %s", strings.Join(down, ", "))
 		}
 		return effect()
 	})

@@ -35,7 +35,7 @@ func (v *Value[T]) Get(ctx context.Context, fresh bool, what string, fetch func(
 	case v.fetchLock <- struct{}{}:
 		defer func() { <-v.fetchLock }()
 	case <-ctx.Done():
-		return none, lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for %s: %w", what, ctx.Err())
+		return none, lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for %s: %w", what, ctx.Err())
 	}
 	value, now, ok := v.cachedValue()
 	if ok && (!fresh || now != count) { // another caller has fetched a value meanwhile

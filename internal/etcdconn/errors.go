@@ -34,7 +34,7 @@ func (l Login) ClassifyError(err error) error {
 	}
 	for _, k := range errorKinds {
 		if errors.Is(err, k.err) {
-			return lifecycle.Errorf(k.kind, "", "", "%w", err)
+			return k.kind.Errorf("%w", err)
 		}
 	}
 	text := err.Error()
@@ -43,11 +43,11 @@ func (l Login) ClassifyError(err error) error {
 	}
 	switch {
 	case strings.Contains(text, "x509: "):
-		return lifecycle.Errorf(lifecycle.Denied, "", "", "the server's certificate is not accepted; check the credential %q and the endpoint's name: %s", l.CA, text)
+		return lifecycle.Denied.Errorf("the server's certificate is not accepted; check the credential %q and the endpoint's name: %s", l.CA, text)
 	case strings.Contains(text, "remote error: tls: "):
-		return lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "the server does not accept the credential %q: %s", l.Client, text)
+		return lifecycle.Unauthenticated.Errorf("the server does not accept the credential %q: %s", l.Client, text)
 	case Code(err) == codes.Unavailable || Code(err) == codes.DeadlineExceeded || Code(err) == codes.Canceled:
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s", text)
+		return lifecycle.Unavailable.Errorf("%s", text)
 	}
 	return err
 }

@@ -38,7 +38,7 @@ type Login struct {
 // TLS returns the configuration for TLS, with the credentials as they are now; nil if no endpoint needs it.
 func (l Login) TLS(ctx context.Context, endpoints []string) (*tls.Config, error) {
 	if len(endpoints) == 0 {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no endpoint: set Endpoints, such as https://ncn-m001.nmn:2379")
+		return nil, lifecycle.Invalid.Errorf("there is no endpoint: set Endpoints, such as https://ncn-m001.nmn:2379")
 	}
 	secure := 0
 	for _, endpoint := range endpoints {
@@ -46,14 +46,14 @@ func (l Login) TLS(ctx context.Context, endpoints []string) (*tls.Config, error)
 		case IsSecure(endpoint):
 			secure++
 		case !strings.HasPrefix(endpoint, "http://"):
-			return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the endpoint %q is not a URL: want one such as https://ncn-m001.nmn:2379", endpoint)
+			return nil, lifecycle.Invalid.Errorf("the endpoint %q is not a URL: want one such as https://ncn-m001.nmn:2379", endpoint)
 		}
 	}
 	if secure == 0 {
 		return nil, nil
 	}
 	if l.Credentials == nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "https endpoints need Credentials, with %q and %q", l.Client, l.CA)
+		return nil, lifecycle.Invalid.Errorf("https endpoints need Credentials, with %q and %q", l.Client, l.CA)
 	}
 	client, err := l.Credentials.Credential(ctx, l.Client)
 	if err != nil {
@@ -65,11 +65,11 @@ func (l Login) TLS(ctx context.Context, endpoints []string) (*tls.Config, error)
 	}
 	pair, err := tls.X509KeyPair([]byte(client.Username), []byte(client.Password.Reveal()))
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the credential %q is not a certificate with its key in PEM: %w", l.Client, err)
+		return nil, lifecycle.Invalid.Errorf("the credential %q is not a certificate with its key in PEM: %w", l.Client, err)
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM([]byte(ca.Password.Reveal())) {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "the credential %q is not a certificate in PEM", l.CA)
+		return nil, lifecycle.Invalid.Errorf("the credential %q is not a certificate in PEM", l.CA)
 	}
 	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, nil
 }

@@ -43,8 +43,7 @@ func New(cfg Config) *Client {
 func parseBaseURL(cfg Config) (*url.URL, error) {
 	u, err := url.Parse(cfg.URL)
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.RawQuery != "" || u.Fragment != "" {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"the URL of %s is missing or not of the form https://host[:port][/prefix]: correct the configuration", cfg.Service)
+		return nil, lifecycle.Invalid.Errorf("the URL of %s is missing or not of the form https://host[:port][/prefix]: correct the configuration", cfg.Service)
 	}
 	return u, nil
 }
@@ -87,7 +86,7 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 		return Response{}, c.err
 	}
 	if err := ctx.Err(); err != nil {
-		return Response{}, lifecycle.Errorf(lifecycle.KindOf(err), "", "", "no request was sent to %s: %w", c.cfg.Service, err)
+		return Response{}, lifecycle.KindOf(err).Errorf("no request was sent to %s: %w", c.cfg.Service, err)
 	}
 	resp, token, err := c.sendWithToken(ctx, r)
 	if err != nil {
@@ -97,8 +96,7 @@ func (c *Client) Do(ctx context.Context, r Request, out any) (Response, error) {
 		return Response{}, c.statusError(r, resp, token)
 	}
 	if err := decodeJSON(resp.Body, out); err != nil {
-		return Response{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			"%s answered %d, but not as %s does (%w): check that its URL leads to the service",
+		return Response{}, lifecycle.Invalid.Errorf("%s answered %d, but not as %s does (%w): check that its URL leads to the service",
 			c.describeRequest(r), resp.Status, c.cfg.Service, err)
 	}
 	return resp, nil
@@ -131,7 +129,7 @@ func (r Request) encodeBody() (body []byte, contentType string, err error) {
 	case r.JSON != nil:
 		body, err = json.Marshal(r.JSON)
 		if err != nil {
-			err = lifecycle.Errorf(lifecycle.Invalid, "", "", "the request cannot be written as JSON: %w", err)
+			err = lifecycle.Invalid.Errorf("the request cannot be written as JSON: %w", err)
 		}
 		return body, "application/json", err
 	}

@@ -82,7 +82,7 @@ func (c *Client) sendWithRetry(ctx context.Context, r Request, body []byte, cont
 	req, err := retryablehttp.NewRequestWithContext(seen.withTrace(ctx), r.Method, c.requestURL(r), body)
 	if err != nil {
 		// The error would quote the URL.
-		return Response{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is not a valid request", c.describeRequest(r))
+		return Response{}, lifecycle.Invalid.Errorf("%s is not a valid request", c.describeRequest(r))
 	}
 	req.Header.Set("Accept", "application/json, application/problem+json")
 	if contentType != "" {
@@ -136,16 +136,15 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 	}
 	switch {
 	case !r.isSafeToRepeat() && !seen.isUnsent(err):
-		return lifecycle.Errorf(lifecycle.Unknown, "", "",
-			"%s was sent and its answer lost (%w): check whether it took effect before sending it again", c.describeRequest(r), err)
+		return lifecycle.Unknown.Errorf("%s was sent and its answer lost (%w): check whether it took effect before sending it again", c.describeRequest(r), err)
 	case ctx.Err() != nil:
-		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for the answer to %s: %w", c.describeRequest(r), err)
+		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for the answer to %s: %w", c.describeRequest(r), err)
 	case errors.Is(err, errTooLarge):
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "%s: %w: check that the URL leads to %s", c.describeRequest(r), err, c.cfg.Service)
+		return lifecycle.Invalid.Errorf("%s: %w: check that the URL leads to %s", c.describeRequest(r), err, c.cfg.Service)
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: %w: give the HTTP client the site's CA", c.describeRequest(r), err)
+		return lifecycle.Unavailable.Errorf("%s: %w: give the HTTP client the site's CA", c.describeRequest(r), err)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: no answer (%w): check that %s is up and can be reached from here",
+	return lifecycle.Unavailable.Errorf("%s: no answer (%w): check that %s is up and can be reached from here",
 		c.describeRequest(r), err, c.cfg.Service)
 }
 

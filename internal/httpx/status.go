@@ -64,7 +64,7 @@ func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) e
 	if !r.isSafeToRepeat() && isGatewayStatus(resp.Status) && !se.Problem {
 		kind = lifecycle.Unknown // a gateway answered, so the service may have executed the request
 	}
-	return lifecycle.Errorf(kind, "", "", "%w: %s", se, c.adviceForStatus(kind, resp.Status))
+	return kind.Errorf("%w: %s", se, c.adviceForStatus(kind, resp.Status))
 }
 
 func isGatewayStatus(status int) bool {

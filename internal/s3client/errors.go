@@ -113,7 +113,7 @@ func Classify(ctx context.Context, err error, secrets ...string) error {
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
-		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for the store: %w", ctx.Err())
+		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for the store: %w", ctx.Err())
 	case errors.As(err, &known): // from the idle timeout
 		return known
 	}
@@ -122,15 +122,13 @@ func Classify(ctx context.Context, err error, secrets ...string) error {
 		if !ok {
 			v = classByStatus(answer.Status)
 		}
-		return lifecycle.Errorf(v.kind, "", "", "%w; %s", answer, v.advice)
+		return v.kind.Errorf("%w; %s", answer, v.advice)
 	}
 	var certificate *tls.CertificateVerificationError
 	if errors.As(err, &certificate) {
-		return lifecycle.Errorf(lifecycle.Unavailable, "", "",
-			"the store's certificate is not trusted: %w; give Config.HTTP the site's CA bundle", certificate)
+		return lifecycle.Unavailable.Errorf("the store's certificate is not trusted: %w; give Config.HTTP the site's CA bundle", certificate)
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "",
-		"the store cannot be reached, or its answer cannot be read: %w; check Config.Endpoint and the network", unwrapTransportError(err))
+	return lifecycle.Unavailable.Errorf("the store cannot be reached, or its answer cannot be read: %w; check Config.Endpoint and the network", unwrapTransportError(err))
 }
 
 func parseServerError(err error, secrets []string) *ServerError {

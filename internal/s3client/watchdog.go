@@ -48,8 +48,7 @@ func (w *idleTimeoutTransport) RoundTrip(req *http.Request) (*http.Response, err
 		idle *= 10
 	}
 	ctx, cancel := context.WithCancelCause(req.Context())
-	stalled := lifecycle.Errorf(lifecycle.Unavailable, "", "",
-		"%s made no progress for %s: check the network and the store", req.URL.Host, idle)
+	stalled := lifecycle.Unavailable.Errorf("%s made no progress for %s: check the network and the store", req.URL.Host, idle)
 	timer := time.AfterFunc(idle, func() { cancel(stalled) })
 	req = req.WithContext(ctx)
 	if req.Body != nil && req.Body != http.NoBody {

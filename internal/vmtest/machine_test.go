@@ -187,7 +187,7 @@ func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.qemu.isRunning() && a != power.ActionOn && a != power.ActionOff {
-		return lifecycle.Errorf(lifecycle.Precondition, "vmtest", "", "the chassis is off")
+		return lifecycle.OpErrorf(lifecycle.Precondition, "vmtest", "the chassis is off")
 	}
 	if a != power.ActionOff && !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone} // the firmware has used it
@@ -204,7 +204,7 @@ func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	case power.ActionReset:
 		return m.qemu.sendCommand("system_reset", nil)
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, "vmtest", "", "this chassis knows no %s", a)
+	return lifecycle.OpErrorf(lifecycle.Invalid, "vmtest", "this chassis knows no %s", a)
 }
 
 // Boot implements [power.Controller].

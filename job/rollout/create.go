@@ -14,7 +14,7 @@ func (r *Rollout) Check() error {
 	if err == nil {
 		_, err = newScheduler(a.Policy, a.initialState().Hosts)
 	}
-	return lifecycle.Wrap(err, "rollout.Check", "")
+	return lifecycle.WrapOp(err, "rollout.Check")
 }
 
 // Create records the rollout without running it. [Rollout.Run] with the same ID then drives it. After an error with [lifecycle.StateOpen], the rollout may exist.
@@ -26,7 +26,7 @@ func (r *Rollout) Create(ctx context.Context, opts ...lifecycle.Option) error {
 			err = &lifecycle.StateError{Run: r.ID, State: lifecycle.StateOpen, Err: err}
 		}
 	}
-	return lifecycle.Wrap(err, "rollout.Create", "")
+	return lifecycle.WrapOp(err, "rollout.Create")
 }
 
 // Reopen reopens an ended rollout whose status is old. Its failed hosts then start again (see [Rollout.Replan]), and older requests to cancel are ignored. If replacement is not nil, it supplies new hosts, a new policy and a new job; hosts that have begun must stay.
@@ -45,9 +45,9 @@ func Reopen(ctx context.Context, old Status, replacement *Rollout, admit func(St
 		return err == nil, "", err
 	})
 	if err != nil {
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
-	return lifecycle.Wrap(errors.Join(d.reopenRollout(ctx, old, replacement, admit), d.releaseLease(ctx)), op, "")
+	return lifecycle.WrapOp(errors.Join(d.reopenRollout(ctx, old, replacement, admit), d.releaseLease(ctx)), op)
 }
 
 func (d *driver) reopenRollout(ctx context.Context, old Status, replacement *Rollout, admit func(Status) error) error {

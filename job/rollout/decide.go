@@ -81,10 +81,10 @@ type Decision struct {
 // BlockReason is one reason why no further host is started now.
 type BlockReason struct {
 	// Rule is the rule that blocks: "halted", "paused", "out-unknown", "not-before", "window", "canary", "wave", "soak", "health",
-	// "stagger", "width", "unavailable", "per-group", "serial", "held", "out" or "driver".
+	// "stagger", "max-concurrent", "unavailable", "per-group", "serial", "held", "out" or "driver".
 	Rule    string
-	Current int       // for "width" and "unavailable": the current number
-	Limit   int       // for "width" and "unavailable": the limit
+	Current int       // for "max-concurrent" and "unavailable": the current number
+	Limit   int       // for "max-concurrent" and "unavailable": the limit
 	Until   time.Time // when the block ends by itself; zero when it does not
 	Detail  string    // for display, as part of String
 }
@@ -92,7 +92,7 @@ type BlockReason struct {
 // String returns the reason for display.
 func (b BlockReason) String() string {
 	switch {
-	case b.Rule == "width":
+	case b.Rule == "max-concurrent":
 		return fmt.Sprintf("%d of %d are running", b.Current, b.Limit)
 	case b.Rule == "not-before":
 		return fmt.Sprintf("%s at %s", b.Detail, b.Until.Format(time.RFC3339))
@@ -242,7 +242,7 @@ func (d *Decision) dependsOnOutages() bool {
 		return true
 	}
 	return len(d.Reasons) > 0 && !slices.ContainsFunc(d.Reasons, func(b BlockReason) bool {
-		return slices.Contains([]string{"width", "paused", "halted", "not-before", "window"}, b.Rule)
+		return slices.Contains([]string{"max-concurrent", "paused", "halted", "not-before", "window"}, b.Rule)
 	})
 }
 
@@ -417,7 +417,7 @@ func (r *scheduler) decideStarts(s *State, now time.Time, d *Decision) {
 	switch {
 	case !ok:
 	case slots <= 0:
-		d.addBlockReason(BlockReason{Rule: "width", Current: r.counts.running, Limit: r.width})
+		d.addBlockReason(BlockReason{Rule: "max-concurrent", Current: r.counts.running, Limit: r.width})
 	case r.Stagger > 0:
 		r.selectHostsToStart(s, wave, 1, d)
 	default:

@@ -428,7 +428,7 @@ func (w *rolloutModel) ruleBlockingHost(s *modelSummary, i int) string {
 	case !w.isWindowOpen(w.now):
 		return "windows"
 	case s.running >= max(1, w.policy.MaxConcurrent):
-		return "width"
+		return "max-concurrent"
 	case w.now < w.staggerEnd():
 		return "stagger"
 	case s.unavailable+more > limit:
@@ -825,7 +825,7 @@ func TestDecide(t *testing.T) {
 		return // too few for what is rare
 	}
 	for _, what := range []string{
-		"halted", "paused", "out-unknown", "window", "canary", "wave", "soak", "health", "stagger", "width", "unavailable", "per-group", "serial",
+		"halted", "paused", "out-unknown", "window", "canary", "wave", "soak", "health", "stagger", "max-concurrent", "unavailable", "per-group", "serial",
 		"held", "out", "stop", "halt: too many", "halt: the canary", "halt: the health", "halt: nothing could",
 	} {
 		require.NotZero(t, seen[what], "%s never came up: the test looks at less than it says", what)

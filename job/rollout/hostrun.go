@@ -263,7 +263,7 @@ func (j *hostJournal) cancelCause() error {
 	if len(j.requests) == 0 {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled by %s: %s", j.requests[0].Actor, j.requests[0].Reason)
+	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "canceled by %s: %s", j.requests[0].Actor, j.requests[0].Reason)
 }
 
 // Signals returns the journal's requests, and the rollout's.

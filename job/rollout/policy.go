@@ -11,7 +11,7 @@ import (
 // Durations are nanoseconds in JSON.
 type Policy struct {
 	// MaxConcurrent is the number of hosts that run at once, also called the width. Default: 1.
-	MaxConcurrent int `json:"width,omitempty"`
+	MaxConcurrent int `json:"maxConcurrent,omitempty"`
 	// MaxUnavailable limits the number of unavailable hosts: the running hosts, and those that [Rollout.Unavailable] returns, even if they do not belong to this rollout. A host that is both counts once. A percentage refers to the rollout's hosts.
 	//
 	// Default: MaxConcurrent, so that hosts that others took out of service reduce the number that the rollout runs at once. With the default, a host that has failed and was then skipped does not count.
@@ -24,9 +24,9 @@ type Policy struct {
 	// Budget is the tolerated number of failed hosts. Default: none.
 	Budget Budget `json:"budget,omitzero"`
 	// MaxPerGroup limits how many hosts of one group run at once: see [Rollout.Group]. Default: no limit.
-	MaxPerGroup int `json:"perGroup,omitempty"`
+	MaxPerGroup int `json:"maxPerGroup,omitempty"`
 	// MaxByGroup overrides MaxPerGroup for the named groups, for example masters 1, workers 5.
-	MaxByGroup map[string]int `json:"groupWidth,omitempty"`
+	MaxByGroup map[string]int `json:"maxByGroup,omitempty"`
 	// Serial finishes one group before the next begins. Hosts that are held or were taken out of service do not delay the next group.
 	Serial bool `json:"serial,omitempty"`
 	// After maps a group to earlier groups that must end before the group starts. Unlike Serial, After also waits for hosts that are held or were taken out of service.
@@ -43,7 +43,7 @@ type Policy struct {
 	// [DefaultHealthDeadline].
 	HealthDeadline time.Duration `json:"healthDeadline,omitempty"`
 	// OutageDeadline limits how long outages from [Rollout.Unavailable] can block every host; after that the rollout halts. Default: [DefaultOutageDeadline].
-	OutageDeadline time.Duration `json:"outDeadline,omitempty"`
+	OutageDeadline time.Duration `json:"outageDeadline,omitempty"`
 }
 
 // The default deadlines of a policy.
@@ -75,17 +75,17 @@ func (p Policy) Check() error {
 func (p Policy) validate() error {
 	const op = "rollout.Policy"
 	for what, n := range map[string]int64{
-		"the width": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup), "Budget.MinTried": int64(p.Budget.MinTried),
+		"MaxConcurrent": int64(p.MaxConcurrent), "Canary": int64(p.Canary), "MaxPerGroup": int64(p.MaxPerGroup), "Budget.MinTried": int64(p.Budget.MinTried),
 		"Waves.Soak": int64(p.Waves.Soak), "Stagger": int64(p.Stagger), "HostDeadline": int64(p.HostDeadline),
 		"HealthDeadline": int64(p.HealthDeadline), "OutageDeadline": int64(p.OutageDeadline),
 	} {
 		if n < 0 {
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "%s is negative", what)
+			return lifecycle.OpErrorf(lifecycle.Invalid, op, "%s is negative", what)
 		}
 	}
 	for group, n := range p.MaxByGroup {
 		if n < 0 {
-			return lifecycle.Errorf(lifecycle.Invalid, op, "", "MaxByGroup of %q is negative", group)
+			return lifecycle.OpErrorf(lifecycle.Invalid, op, "MaxByGroup of %q is negative", group)
 		}
 	}
 	for what, a := range map[string]IntOrPercent{
@@ -96,7 +96,7 @@ func (p Policy) validate() error {
 		}
 	}
 	if g := p.Waves.Growth; g != 0 && (math.IsNaN(g) || math.IsInf(g, 0) || g < 1) {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "Waves.Growth is %v: want 1 or more, or 0 for 1", g)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "Waves.Growth is %v: want 1 or more, or 0 for 1", g)
 	}
 	return nil
 }

@@ -67,7 +67,7 @@ func TestPolicyJSON(t *testing.T) {
 	}
 	text, err := json.Marshal(p)
 	require.NoError(t, err)
-	require.JSONEq(t, `{"width":5,"maxUnavailable":"25%","canary":1,"waves":{"first":"2","growth":1.5,"soak":60000000000},
+	require.JSONEq(t, `{"maxConcurrent":5,"maxUnavailable":"25%","canary":1,"waves":{"first":"2","growth":1.5,"soak":60000000000},
 		"budget":{"total":"3,10%","minTried":5},"windows":[{"location":"Europe/Zurich","days":[6],"start":"22:00","end":"05:00"}]}`, string(text))
 	var again rollout.Policy
 	require.NoError(t, json.Unmarshal(text, &again))

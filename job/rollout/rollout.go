@@ -97,20 +97,20 @@ type Rollout struct {
 func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	const op = "rollout.Run"
 	if r.Plan == nil {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "Rollout.Plan is nil: set the function that plans a host")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "Rollout.Plan is nil: set the function that plans a host")
 	}
 	d := r.newDriver(opts)
 	switch _, err := d.Journal.Records(ctx, r.ID); {
 	case err == nil:
 		if err := d.continueRollout(ctx); err != nil {
-			return lifecycle.Wrap(err, op, "")
+			return lifecycle.WrapOp(err, op)
 		}
 	case errors.Is(err, lifecycle.NotFound):
 		if err := d.createRollout(ctx); err != nil {
-			return lifecycle.Wrap(err, op, "")
+			return lifecycle.WrapOp(err, op)
 		}
 	default:
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
 	return d.driveRollout(ctx, op)
 }
@@ -137,12 +137,12 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 	const op = "rollout"
 	a := planArgs{Policy: r.Policy, Hosts: slices.Clone(r.Hosts), Job: r.Job}
 	if len(a.Hosts) == 0 {
-		return a, lifecycle.Errorf(lifecycle.Invalid, op, "", "no hosts are selected: name at least one; an empty selection never means all")
+		return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "no hosts are selected: name at least one; an empty selection never means all")
 	}
 	seen := make(map[string]bool, len(a.Hosts))
 	for _, h := range a.Hosts {
 		if h == "" || seen[h] {
-			return a, lifecycle.Errorf(lifecycle.Invalid, op, "", "Rollout.Hosts has a duplicate or empty name: %q", h)
+			return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "Rollout.Hosts has a duplicate or empty name: %q", h)
 		}
 		seen[h] = true
 		if r.Replan != nil && strings.Contains(h, "_") {
@@ -179,7 +179,7 @@ func (r *Rollout) buildPlanArgs() (planArgs, error) {
 func (a planArgs) toPlanRecord(id string) (*lifecycle.PlanRecord, error) {
 	text, err := json.Marshal(a)
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "rollout", "", "the policy cannot be written as JSON: %w", err)
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "rollout", "the policy cannot be written as JSON: %w", err)
 	}
 	p := &lifecycle.PlanRecord{Kind: runKind(a.Job), Target: "rollout-" + id, Args: text}
 	for _, h := range a.Hosts {
@@ -243,7 +243,7 @@ func (d *driver) createRollout(ctx context.Context) error {
 	}
 	if _, err := d.Journal.Records(ctx, d.rollout.ID); !errors.Is(err, lifecycle.NotFound) {
 		if err == nil {
-			err = lifecycle.Errorf(lifecycle.Conflict, "rollout", "", "another process has begun rollout %s: run this one again to resume it", d.rollout.ID)
+			err = lifecycle.OpErrorf(lifecycle.Conflict, "rollout", "another process has begun rollout %s: run this one again to resume it", d.rollout.ID)
 		}
 		return errors.Join(err, d.releaseLease(ctx))
 	}
@@ -288,7 +288,7 @@ func (d *driver) continueRollout(ctx context.Context) error {
 
 func (d *driver) replayRecords(records []lifecycle.Record) error {
 	if end := records[len(records)-1]; end.Type == lifecycle.RecordEnd {
-		return lifecycle.Errorf(lifecycle.Precondition, "rollout", "", "rollout %s has ended %s: make a new one, with another ID", d.rollout.ID, end.State)
+		return lifecycle.OpErrorf(lifecycle.Precondition, "rollout", "rollout %s has ended %s: make a new one, with another ID", d.rollout.ID, end.State)
 	}
 	a, err := decodePlanArgs(records)
 	if err != nil {
@@ -633,11 +633,11 @@ func (d *driver) waitForEvent(ctx context.Context, until time.Time) {
 }
 
 func errInterrupted(ctx context.Context) error {
-	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "interrupted: %w", ctx.Err())
+	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "interrupted: %w", ctx.Err())
 }
 
 func errAskedToStop() error {
-	return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "asked to stop")
+	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "asked to stop")
 }
 
 // handlePendingResults handles the results of other hosts that have ended in the meantime.
@@ -736,7 +736,7 @@ func (d *driver) finalError(state lifecycle.State) error {
 	case lifecycle.StateDone:
 		return nil
 	case lifecycle.StateCanceled:
-		return lifecycle.Errorf(lifecycle.Canceled, "rollout", "", "canceled %s; %s", d.state.Canceled, d.formatSummary())
+		return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "canceled %s; %s", d.state.Canceled, d.formatSummary())
 	default:
 		text := fmt.Sprintf("%s; halted: %s", d.formatSummary(), d.state.Halted)
 		return &lifecycle.Error{Op: "rollout", Kind: d.failureKind(), Err: &haltedError{text, d.failures}}
@@ -796,7 +796,7 @@ func (d *driver) formatSummary() string {
 
 // reportBlockReasons tells the observers why no host is started, if the reasons have changed. Reaching MaxConcurrent is not reported.
 func (d *driver) reportBlockReasons(why []BlockReason) {
-	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "width" })
+	why = slices.DeleteFunc(slices.Clone(why), func(b BlockReason) bool { return b.Rule == "max-concurrent" })
 	text := formatBlockReasons(why)
 	if text != "" && text != d.lastBlockReason {
 		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: " + text})

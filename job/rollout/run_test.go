@@ -230,7 +230,7 @@ func TestRolloutBudget(t *testing.T) {
 					return 30*time.Minute + time.Duration(host[3]-'0')*time.Second
 				}
 				for _, i := range c.fail {
-					f.fail[fmt.Sprintf("w%03d", i)] = lifecycle.Errorf(lifecycle.Denied, "wipe", "", "no")
+					f.fail[fmt.Sprintf("w%03d", i)] = lifecycle.OpErrorf(lifecycle.Denied, "wipe", "no")
 				}
 				err := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2, Budget: c.budget, Canary: c.canary}, hostNames(10)), lifecycle.WithJournal(j))()
 				status, read := lifecycle.StatusOf(t.Context(), j, "r1")
@@ -256,7 +256,7 @@ func TestRolloutStaysHalted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		f.takes = func(host string) time.Duration { return time.Duration(host[3]-'0') * 30 * time.Minute }
-		f.fail["w001"] = lifecycle.Errorf(lifecycle.Denied, "wipe", "", "no")
+		f.fail["w001"] = lifecycle.OpErrorf(lifecycle.Denied, "wipe", "no")
 		p := rollout.Policy{MaxConcurrent: 4, Budget: rollout.Budget{Total: rollout.IntOrPercent{Percent: 30}}}
 		ctx, die := context.WithCancel(t.Context())
 		first := j.Controller("first")
@@ -470,7 +470,7 @@ func TestRolloutOutlivesAJournalFault(t *testing.T) {
 		j.OnAppend(func(before bool, l lifecycle.Lease, rec lifecycle.Record) error {
 			if before && l.Run == "r1-w001" && rec.Type == lifecycle.RecordResult && faults > 0 {
 				faults--
-				return lifecycle.Errorf(lifecycle.Unavailable, "test", "", "the disk is full")
+				return lifecycle.OpErrorf(lifecycle.Unavailable, "test", "the disk is full")
 			}
 			return nil
 		})
@@ -494,7 +494,7 @@ func TestRolloutOutlivesOneFailedRead(t *testing.T) {
 					return nil
 				}
 				failed = true
-				return lifecycle.Errorf(lifecycle.Unavailable, "test", "", "here")
+				return lifecycle.OpErrorf(lifecycle.Unavailable, "test", "here")
 			}}
 			require.NoError(t, f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)), lifecycle.WithJournal(in))())
 			require.True(t, failed)
@@ -661,7 +661,7 @@ func TestRolloutWaitsForHeldHost(t *testing.T) {
 					if target != "w001" || !time.Now().Before(free) {
 						return nil
 					}
-					return lifecycle.Errorf(lifecycle.Conflict, "test", "", "%w", &lifecycle.LockedError{Resource: target, Run: "other", Owner: "other"})
+					return lifecycle.OpErrorf(lifecycle.Conflict, "test", "%w", &lifecycle.LockedError{Resource: target, Run: "other", Owner: "other"})
 				}}))
 				require.Equal(t, c.state, lifecycle.StateOf(err), "%v", err)
 				loaded, err := rollout.Load(t.Context(), j, "r1")

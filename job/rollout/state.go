@@ -46,7 +46,7 @@ func RunID(rollout, host string, earlier ...string) string {
 // Load returns the state of a rollout, from its records and requests. Outages and the result of Health are missing, because only the driver knows them. An unknown rollout, and a deleted one that has ended, are [lifecycle.NotFound]. A run that is not a rollout is [lifecycle.Invalid].
 func Load(ctx context.Context, j lifecycle.Journal, id string) (Status, error) {
 	s, err := loadStatus(ctx, j, id)
-	return s, lifecycle.Wrap(err, "rollout.Load", "")
+	return s, lifecycle.WrapOp(err, "rollout.Load")
 }
 
 // checkNotDeleted returns an error if somebody has deleted the rollout.
@@ -108,13 +108,13 @@ func decodePlanArgs(records []lifecycle.Record) (planArgs, error) {
 		plan = cmp.Or(rec.Plan, plan)
 	}
 	if plan == nil || !lifecycle.IsJob(plan.Kind) {
-		return a, lifecycle.Errorf(lifecycle.Invalid, op, "", "run %s is not a rollout: use another ID", records[0].Run)
+		return a, lifecycle.OpErrorf(lifecycle.Invalid, op, "run %s is not a rollout: use another ID", records[0].Run)
 	}
 	if err := json.Unmarshal(plan.Args, &a); err != nil {
-		return a, lifecycle.Errorf(lifecycle.Internal, op, "", "the policy of rollout %s is damaged: %w", records[0].Run, err)
+		return a, lifecycle.OpErrorf(lifecycle.Internal, op, "the policy of rollout %s is damaged: %w", records[0].Run, err)
 	}
 	if len(a.Groups) > 0 && len(a.Groups) != len(a.Hosts) {
-		return a, lifecycle.Errorf(lifecycle.Internal, op, "", "the record of rollout %s is damaged: %d hosts, %d groups", records[0].Run, len(a.Hosts), len(a.Groups))
+		return a, lifecycle.OpErrorf(lifecycle.Internal, op, "the record of rollout %s is damaged: %d hosts, %d groups", records[0].Run, len(a.Hosts), len(a.Groups))
 	}
 	return a, nil
 }

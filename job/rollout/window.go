@@ -28,12 +28,12 @@ func (w Window) parseWindow() (parsedWindow, error) {
 	var out parsedWindow
 	var err error
 	if out.zone, err = time.LoadLocation(w.Location); err != nil || w.Location == "Local" {
-		return out, lifecycle.Errorf(lifecycle.Invalid, op, "", "%q is not a known time zone: want an IANA name such as Europe/Zurich, and "+
+		return out, lifecycle.OpErrorf(lifecycle.Invalid, op, "%q is not a known time zone: want an IANA name such as Europe/Zurich, and "+
 			"the zone data installed (or the program built with the package time/tzdata)", w.Location)
 	}
 	for _, d := range w.Days {
 		if d < time.Sunday || d > time.Saturday {
-			return out, lifecycle.Errorf(lifecycle.Invalid, op, "", "day %d: want 0 (Sunday) to 6", d)
+			return out, lifecycle.OpErrorf(lifecycle.Invalid, op, "day %d: want 0 (Sunday) to 6", d)
 		}
 		out.days[d] = true
 	}
@@ -51,7 +51,7 @@ func (w Window) parseWindow() (parsedWindow, error) {
 func parseClock(text string) (int, error) {
 	clock, err := time.Parse("15:04", text)
 	if err != nil {
-		return 0, lifecycle.Errorf(lifecycle.Invalid, "rollout.Window", "", "%q is not a time of day: want 22:00", text)
+		return 0, lifecycle.OpErrorf(lifecycle.Invalid, "rollout.Window", "%q is not a time of day: want 22:00", text)
 	}
 	return clock.Hour()*60 + clock.Minute(), nil
 }

@@ -28,7 +28,7 @@ func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error
 		}
 		return nil
 	})
-	return members, lifecycle.Wrap(err, "etcdjournal.Members", "")
+	return members, lifecycle.WrapOp(err, "etcdjournal.Members")
 }
 
 // defaultQuota is the default of etcd's --quota-backend-bytes.
@@ -51,5 +51,5 @@ func (j *Journal) Usage(ctx context.Context) (size, quota int64, err error) {
 		}
 		return err
 	})
-	return size, quota, lifecycle.Wrap(err, "etcdjournal.Usage", "")
+	return size, quota, lifecycle.WrapOp(err, "etcdjournal.Usage")
 }

@@ -90,7 +90,7 @@ func (j *Journal) summaryOps(l *heldLock, head lifecycle.RunSummary) ([]clientv3
 // Records implements [lifecycle.Journal].
 func (j *Journal) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
 	recs, err := j.readRecords(ctx, run)
-	return recs, lifecycle.Wrap(err, "etcdjournal.Records", "")
+	return recs, lifecycle.WrapOp(err, "etcdjournal.Records")
 }
 
 func (j *Journal) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {

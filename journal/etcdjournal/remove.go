@@ -16,7 +16,7 @@ func (j *Journal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	if err == nil {
 		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemove(ctx, c, h) })
 	}
-	return lifecycle.Wrap(err, "etcdjournal.Remove", "")
+	return lifecycle.WrapOp(err, "etcdjournal.Remove")
 }
 
 func (j *Journal) tryRemove(ctx context.Context, c *clientv3.Client, h lifecycle.RunSummary) error {

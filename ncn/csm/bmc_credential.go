@@ -14,9 +14,9 @@ func parseBMCCredentialName(name, service string) (string, error) {
 	xname, ok := strings.CutPrefix(name, "bmc/")
 	switch {
 	case !ok:
-		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has credentials only for BMCs (bmc/x3000c0s7b0), not for %.64q", service, name)
+		return "", lifecycle.NotFound.Errorf("%s has credentials only for BMCs (bmc/x3000c0s7b0), not for %.64q", service, name)
 	case !bmcXNamePattern.MatchString(xname):
-		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "%.64q is not the xname of a BMC, which %s requires: set power.BMC.Name to one such as x3000c0s7b0", xname, service)
+		return "", lifecycle.NotFound.Errorf("%.64q is not the xname of a BMC, which %s requires: set power.BMC.Name to one such as x3000c0s7b0", xname, service)
 	}
 	return xname, nil
 }
@@ -25,7 +25,7 @@ func parseBMCCredentialName(name, service string) (string, error) {
 func bmcCredential(service, xname, user, password string) (lifecycle.Credential, error) {
 	const empty = "<empty>" // SCSD's placeholder for "" (hms-scsd, cmd/scsd/creds.go)
 	if user == "" || password == "" || user == empty || password == empty {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has no user name or no password for %s: store them there", service, xname)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("%s has no user name or no password for %s: store them there", service, xname)
 	}
 	return lifecycle.Credential{Username: user, Password: lifecycle.NewSecret(password)}, nil
 }
@@ -39,5 +39,5 @@ func redactResponseDetail(err error, service string) error {
 	}
 	bare := *status
 	bare.Detail = ""
-	return lifecycle.Errorf(lifecycle.KindOf(err), "", "", "%w; the response text is omitted because it may contain a secret: see the log of %s", &bare, service)
+	return lifecycle.KindOf(err).Errorf("%w; the response text is omitted because it may contain a secret: see the log of %s", &bare, service)
 }

@@ -46,15 +46,15 @@ func NewCache(source lifecycle.Credentials, keep time.Duration) *Cache {
 // Invalid, and Canceled or Timeout when ctx ends while another caller asks for the same name.
 func (c *Cache) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
-	return cred, lifecycle.Wrap(err, "csm.Cache.Credential", "")
+	return cred, lifecycle.WrapOp(err, "csm.Cache.Credential")
 }
 
 func (c *Cache) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	switch {
 	case c.source == nil:
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the cache has no source: pass one to csm.NewCache")
+		return none, lifecycle.Invalid.Errorf("the cache has no source: pass one to csm.NewCache")
 	case c.ttl < 0:
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the cache lifetime %v is negative: pass a positive duration", c.ttl)
+		return none, lifecycle.Invalid.Errorf("the cache lifetime %v is negative: pass a positive duration", c.ttl)
 	}
 	return c.getOrCreateEntry(name).Get(ctx, false, "another caller's lookup", func(ctx context.Context) (lifecycle.Credential, time.Time, error) {
 		asked := time.Now()

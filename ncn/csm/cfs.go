@@ -39,19 +39,19 @@ func NewCFS(cfg Config) *CFS {
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 func (c *CFS) Component(ctx context.Context, xname string) (services.Component, error) {
 	comp, err := c.getComponent(ctx, xname)
-	return comp, lifecycle.Wrap(err, "csm.CFS.Component", "")
+	return comp, lifecycle.WrapOp(err, "csm.CFS.Component")
 }
 
 func (c *CFS) getComponent(ctx context.Context, xname string) (services.Component, error) {
 	if !nodeXNamePattern.MatchString(xname) { // xname becomes part of the URL path
-		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
+		return services.Component{}, lifecycle.Invalid.Errorf("%q is not the xname of a node: want one such as x3000c0s7b0n0", xname)
 	}
 	versions := []int{3, 2}
 	switch {
 	case c.version == 2 || c.version == 3:
 		versions = []int{c.version}
 	case c.version != 0:
-		return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "version %d of the CFS API is not supported: set CFSVersion to 2, 3 or 0", c.version)
+		return services.Component{}, lifecycle.Invalid.Errorf("version %d of the CFS API is not supported: set CFSVersion to 2, 3 or 0", c.version)
 	case c.detectedVersion.Load() != 0:
 		versions = []int{int(c.detectedVersion.Load())}
 	}
@@ -65,8 +65,7 @@ func (c *CFS) getComponent(ctx context.Context, xname string) (services.Componen
 		}
 		return comp, err
 	}
-	return services.Component{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-		"no CFS API answers at the gateway (tried version %s): check that CFS is installed, the gateway's URL, and CFSVersion", formatVersions(versions))
+	return services.Component{}, lifecycle.Invalid.Errorf("no CFS API answers at the gateway (tried version %s): check that CFS is installed, the gateway's URL, and CFSVersion", formatVersions(versions))
 }
 
 func formatVersions(versions []int) string {
@@ -126,7 +125,7 @@ type componentV2 struct {
 // toComponent validates an answer and converts it.
 func (a componentV3) toComponent(xname string) (services.Component, error) {
 	fail := func(format string, args ...any) (services.Component, error) {
-		return services.Component{}, lifecycle.Errorf(lifecycle.Internal, "", "", "CFS answered for %s "+format, append([]any{xname}, args...)...)
+		return services.Component{}, lifecycle.Internal.Errorf("CFS answered for %s "+format, append([]any{xname}, args...)...)
 	}
 	switch {
 	case a.ID != xname:
@@ -158,13 +157,13 @@ func (a componentV3) toComponent(xname string) (services.Component, error) {
 func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
 	const op = "csm.CFS.CheckConfiguration"
 	if !services.IsConfigurationName(name) {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "%.100q is not the name of a configuration", name)
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%.100q is not the name of a configuration", name)
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v3/configurations/" + name}, nil)
 	if errors.Is(err, lifecycle.NotFound) {
 		_, err = c.http.Do(ctx, httpx.Request{Method: http.MethodGet, Path: "/v2/configurations/" + name}, nil)
 	}
-	return lifecycle.Wrap(err, op, "")
+	return lifecycle.WrapOp(err, op)
 }
 
 // SetDesired sets the desired configuration of a node, and enables or disables the node (PATCH
@@ -172,12 +171,12 @@ func (c *CFS) CheckConfiguration(ctx context.Context, name string) error {
 func (c *CFS) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	const op = "csm.CFS.SetDesired"
 	if _, err := c.getComponent(ctx, xname); err != nil { // detects the API version
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
 	path, body := "/v3/components/", map[string]any{"enabled": enabled, "desired_config": name}
 	if c.detectedVersion.Load() == 2 {
 		path, body = "/v2/components/", map[string]any{"enabled": enabled, "desiredConfig": name}
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPatch, Path: path + xname, JSON: body, Repeatable: true}, nil)
-	return lifecycle.Wrap(err, op, "")
+	return lifecycle.WrapOp(err, op)
 }

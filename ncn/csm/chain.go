@@ -25,14 +25,14 @@ var (
 // error of each source); Invalid for an empty chain or a nil source; and the errors of the sources.
 func (c Chain) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
-	return cred, lifecycle.Wrap(err, "csm.Chain.Credential", "")
+	return cred, lifecycle.WrapOp(err, "csm.Chain.Credential")
 }
 
 func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
 	var said []string
 	for i, source := range c {
 		if source == nil {
-			return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "source %d of %d is nil: correct the configuration", i+1, len(c))
+			return none, lifecycle.Invalid.Errorf("source %d of %d is nil: correct the configuration", i+1, len(c))
 		}
 		cred, err := source.Credential(ctx, name)
 		if lifecycle.KindOf(err) != lifecycle.NotFound {
@@ -41,9 +41,9 @@ func (c Chain) lookupCredential(ctx context.Context, name string) (none lifecycl
 		said = append(said, fmt.Sprintf("%d. %v", i+1, err))
 	}
 	if len(c) == 0 {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "the chain has no source: add one")
+		return none, lifecycle.Invalid.Errorf("the chain has no source: add one")
 	}
-	return none, lifecycle.Errorf(lifecycle.NotFound, "", "", "none of %d sources has %.100q; store it in one of them: %s", len(c), name, strings.Join(said, "; "))
+	return none, lifecycle.NotFound.Errorf("none of %d sources has %.100q; store it in one of them: %s", len(c), name, strings.Join(said, "; "))
 }
 
 // Invalidate removes the credential from every source that caches credentials.

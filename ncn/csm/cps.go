@@ -37,7 +37,7 @@ func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]services.Proje
 	}
 	for _, node := range nodes {
 		if err := lifecycle.CheckName(node); err != nil {
-			return nil, lifecycle.Wrap(err, op, "")
+			return nil, lifecycle.WrapOp(err, op)
 		}
 	}
 	r := httpx.Request{Method: http.MethodGet, Path: "/deployment"}
@@ -69,7 +69,7 @@ func filterProjectors(answer []workerNode, nodes []string) ([]services.Projector
 			continue
 		}
 		if w.Node == "" {
-			return nil, lifecycle.Errorf(lifecycle.Internal, "", "", "CPS lists the pod %.64q on no node: look at `cray cps deployment list`", w.Pod)
+			return nil, lifecycle.Internal.Errorf("CPS lists the pod %.64q on no node: look at `cray cps deployment list`", w.Pod)
 		}
 		list = append(list, services.Projector{Node: w.Node, Pod: w.Pod, State: w.podState()})
 	}
@@ -97,7 +97,7 @@ func (w workerNode) podState() string {
 func (c *CPS) Project(ctx context.Context, node string) error {
 	const op = "csm.CPS.Project"
 	if err := lifecycle.CheckName(node); err != nil {
-		return lifecycle.Wrap(err, op, "")
+		return lifecycle.WrapOp(err, op)
 	}
 	body := struct {
 		Nodes []string `json:"nodes"`

@@ -34,7 +34,7 @@ func NewCredentialsFile(path string) *CredentialsFile { return &CredentialsFile{
 // has another form.
 func (c *CredentialsFile) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := c.lookupCredential(ctx, name)
-	return cred, lifecycle.Wrap(err, "csm.CredentialsFile.Credential", "")
+	return cred, lifecycle.WrapOp(err, "csm.CredentialsFile.Credential")
 }
 
 func (c *CredentialsFile) lookupCredential(ctx context.Context, name string) (lifecycle.Credential, error) {
@@ -51,12 +51,11 @@ func (c *CredentialsFile) lookupCredential(ctx context.Context, name string) (li
 	}
 	var entries map[string]*entry
 	if err := json.Unmarshal(b, &entries); err != nil {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.Invalid, "", "",
-			`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path, describeJSONErrorOffset(err))
+		return lifecycle.Credential{}, lifecycle.Invalid.Errorf(`%s is not of the form {"name":{"username":"…","password":"…"}} (%s): correct it`, c.path, describeJSONErrorOffset(err))
 	}
 	e := entries[name]
 	if e == nil || e.Password == "" {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s has no password for %q: add it", c.path, name)
+		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("%s has no password for %q: add it", c.path, name)
 	}
 	return lifecycle.Credential{Username: e.Username, Password: lifecycle.NewSecret(e.Password)}, nil
 }
@@ -100,7 +99,7 @@ func (c *CredentialsFile) readFile() ([]byte, error) {
 		return nil, classifyFileError(err)
 	}
 	if len(b) > maxCredentialsBytes {
-		return nil, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s is larger than 1 MiB: check that it is the credentials file", c.path)
+		return nil, lifecycle.Invalid.Errorf("%s is larger than 1 MiB: check that it is the credentials file", c.path)
 	}
 	return b, nil
 }
@@ -108,9 +107,9 @@ func (c *CredentialsFile) readFile() ([]byte, error) {
 func (c *CredentialsFile) checkPermissions(info fs.FileInfo) error {
 	switch {
 	case !info.Mode().IsRegular():
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not a regular file", c.path)
+		return lifecycle.Precondition.Errorf("%s is not a regular file", c.path)
 	case info.Mode().Perm()&0o077 != 0:
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "%s can be read by others (mode %#o): chmod 600, and change the secrets in it", c.path, info.Mode().Perm())
+		return lifecycle.Precondition.Errorf("%s can be read by others (mode %#o): chmod 600, and change the secrets in it", c.path, info.Mode().Perm())
 	}
 	return nil
 }
@@ -127,5 +126,5 @@ func classifyFileError(err error) error {
 	case errors.Is(err, fs.ErrPermission):
 		kind = lifecycle.Denied
 	}
-	return lifecycle.Errorf(kind, "", "", "the credentials cannot be read: %w", err)
+	return kind.Errorf("the credentials cannot be read: %w", err)
 }

@@ -222,7 +222,7 @@ func (c *stubCredentials) Credential(_ context.Context, name string) (lifecycle.
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if name != "admin-client" {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "test", "", "no %q", name)
+		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "test", "no %q", name)
 	}
 	return c.cred, c.err
 }
@@ -288,7 +288,7 @@ func TestTokensFailures(t *testing.T) {
 		c    *stubCredentials
 		kind lifecycle.Kind
 	}{
-		{"no secret", &fakeKeycloak{}, &stubCredentials{err: lifecycle.Errorf(lifecycle.Denied, "test", "", "no")}, lifecycle.Denied},
+		{"no secret", &fakeKeycloak{}, &stubCredentials{err: lifecycle.OpErrorf(lifecycle.Denied, "test", "no")}, lifecycle.Denied},
 		{"odd answer", &fakeKeycloak{secret: "canary", expiry: `"soon"`}, &stubCredentials{cred: good}, lifecycle.Invalid},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

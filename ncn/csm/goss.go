@@ -126,7 +126,7 @@ func (g *Goss) runSuite(ctx context.Context, node lifecycle.Node, name string) (
 func (g *Goss) fetchResults(ctx context.Context, node lifecycle.Node, target string) (ncn.Answer, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, target, nil)
 	if err != nil {
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL of the health checks of %s is invalid: correct it in Nodes", node.Name)
+		return ncn.Answer{}, lifecycle.Invalid.Errorf("the URL of the health checks of %s is invalid: correct it in Nodes", node.Name)
 	}
 	req.Header.Set("Accept", "application/json")
 	asked := time.Now()
@@ -152,9 +152,9 @@ func (g *Goss) suiteURL(node lifecycle.Node, name string) (string, error) {
 	s, known := lookupSuite(name)
 	switch {
 	case !known:
-		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "no goss server of CSM serves the suite %.100q: name another, or run it over SSH", name)
+		return "", lifecycle.NotFound.Errorf("no goss server of CSM serves the suite %.100q: name another, or run it over SSH", name)
 	case !slices.Contains(s.roles, node.Role):
-		return "", lifecycle.Errorf(lifecycle.NotFound, "", "", "the suite %s is not served on a %s: name one of that role", name, node.Role)
+		return "", lifecycle.NotFound.Errorf("the suite %s is not served on a %s: name one of that role", name, node.Role)
 	}
 	base := g.nodes[node.Name].Goss
 	if base == "" {
@@ -162,7 +162,7 @@ func (g *Goss) suiteURL(node lifecycle.Node, name string) (string, error) {
 	}
 	u, err := url.Parse(base)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
-		return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the URL of the health checks of %s is not of the form http://host[:port][/prefix]: correct it in Nodes", node.Name)
+		return "", lifecycle.Invalid.Errorf("the URL of the health checks of %s is not of the form http://host[:port][/prefix]: correct it in Nodes", node.Name)
 	}
 	return strings.TrimRight(base, "/") + "/" + name, nil
 }
@@ -170,27 +170,27 @@ func (g *Goss) suiteURL(node lifecycle.Node, name string) (string, error) {
 // newGossRequestError returns the error for a missing or incomplete answer.
 func newGossRequestError(ctx context.Context, target string, err error) error {
 	if ctx.Err() != nil {
-		return lifecycle.Errorf(lifecycle.KindOf(ctx.Err()), "", "", "stopped while waiting for %s: %w", target, ctx.Err())
+		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for %s: %w", target, ctx.Err())
 	}
-	return lifecycle.Errorf(lifecycle.Unavailable, "", "", "no answer (%w): check that goss-servers runs on the node, and that the hardware management network is reachable", err)
+	return lifecycle.Unavailable.Errorf("no answer (%w): check that goss-servers runs on the node, and that the hardware management network is reachable", err)
 }
 
 func parseGossResponse(status int, body []byte, target string) (ncn.Answer, error) {
 	if len(body) > maxGossBytes {
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s answered with more than 8 MiB: check which program listens there", target)
+		return ncn.Answer{}, lifecycle.Internal.Errorf("%s answered with more than 8 MiB: check which program listens there", target)
 	}
 	switch {
 	case status == http.StatusNotFound:
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s: 404: the node does not serve this suite; see the release's goss-servers.cfg", target)
+		return ncn.Answer{}, lifecycle.NotFound.Errorf("%s: 404: the node does not serve this suite; see the release's goss-servers.cfg", target)
 	case status != http.StatusOK && status < 500:
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %d: goss answers only 200 or 503; check which program listens there", target, status)
+		return ncn.Answer{}, lifecycle.Internal.Errorf("%s: %d: goss answers only 200 or 503; check which program listens there", target, status)
 	}
 	a, err := ncn.ParseGoss(body)
 	if err != nil && status >= 500 {
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Unavailable, "", "", "%s: %d without goss results: see the log of goss-servers on the node", target, status)
+		return ncn.Answer{}, lifecycle.Unavailable.Errorf("%s: %d without goss results: see the log of goss-servers on the node", target, status)
 	}
 	if err != nil {
-		return ncn.Answer{}, lifecycle.Errorf(lifecycle.Internal, "", "", "%s: %w", target, err)
+		return ncn.Answer{}, lifecycle.Internal.Errorf("%s: %w", target, err)
 	}
 	return a, nil
 }

@@ -59,7 +59,7 @@ func NewInventory(cfg Config) *Inventory {
 func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	const op = "csm.Inventory.Node"
 	if err := lifecycle.CheckName(name); err != nil {
-		return lifecycle.Node{}, lifecycle.Wrap(err, op, "")
+		return lifecycle.Node{}, lifecycle.WrapOp(err, op)
 	}
 	k, err := i.cachedSnapshot(ctx)
 	if err != nil {
@@ -79,7 +79,7 @@ func (i *Inventory) Node(ctx context.Context, name string) (lifecycle.Node, erro
 func (i *Inventory) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	k, err := i.cachedSnapshot(ctx)
 	if err != nil {
-		return nil, lifecycle.Wrap(err, "csm.Inventory.Nodes", "")
+		return nil, lifecycle.WrapOp(err, "csm.Inventory.Nodes")
 	}
 	return slices.Clone(k.nodes), nil
 }
@@ -133,14 +133,14 @@ func (i *Inventory) buildSnapshot(found []slsHardware) (*inventorySnapshot, erro
 		k.nodes = append(k.nodes, node)
 		for _, alias := range h.ExtraProperties.Aliases {
 			if other, taken := k.byAlias[alias]; taken && other != len(k.nodes)-1 {
-				return nil, lifecycle.Errorf(lifecycle.Conflict, "", "", "SLS gives the alias %q to %s and to %s: correct one of them",
+				return nil, lifecycle.Conflict.Errorf("SLS gives the alias %q to %s and to %s: correct one of them",
 					alias, k.nodes[other].XName, h.Xname)
 			}
 			k.byAlias[alias] = len(k.nodes) - 1
 		}
 	}
 	if len(k.nodes) == 0 {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "SLS lists no management node: check that SLS is loaded, and that the gateway belongs to the right site")
+		return nil, lifecycle.NotFound.Errorf("SLS lists no management node: check that SLS is loaded, and that the gateway belongs to the right site")
 	}
 	return k, nil
 }
@@ -154,7 +154,7 @@ func (h slsHardware) firstAlias() string {
 
 func (i *Inventory) nodeFromHardware(h slsHardware) (lifecycle.Node, error) {
 	fail := func(format string, args ...any) (lifecycle.Node, error) {
-		return lifecycle.Node{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "SLS entry %q: "+format, append([]any{h.Xname}, args...)...)
+		return lifecycle.Node{}, lifecycle.Invalid.Errorf("SLS entry %q: "+format, append([]any{h.Xname}, args...)...)
 	}
 	at := nodeXNamePattern.FindStringSubmatch(h.Xname)
 	switch {

@@ -62,7 +62,7 @@ const maxNodesPerBMC = 4
 
 func (l *Locks) queryLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if !bmcXNamePattern.MatchString(bmc.Name) { // an empty list of components would mean all components
-		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "%.64q is not the xname of a BMC, which HSM requires for locks: set power.BMC.Name to one such as x3000c0s7b0", bmc.Name)
+		return power.Lock{}, lifecycle.Invalid.Errorf("%.64q is not the xname of a BMC, which HSM requires for locks: set power.BMC.Name to one such as x3000c0s7b0", bmc.Name)
 	}
 	ids := []string{bmc.Name}
 	for i := range maxNodesPerBMC {
@@ -75,7 +75,7 @@ func (l *Locks) queryLock(ctx context.Context, bmc power.BMC) (power.Lock, error
 		return power.Lock{}, err
 	}
 	if err != nil || len(answer.Components) == 0 && len(answer.NotFound) > 0 {
-		return power.Lock{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "HSM knows neither %s nor any of its nodes, so the lock is unknown: look at `cray hsm state components describe %s`", bmc.Name, bmc.Name)
+		return power.Lock{}, lifecycle.NotFound.Errorf("HSM knows neither %s nor any of its nodes, so the lock is unknown: look at `cray hsm state components describe %s`", bmc.Name, bmc.Name)
 	}
 	if err := answer.checkCoversComponents(ids); err != nil {
 		return power.Lock{}, err
@@ -105,7 +105,7 @@ type componentLock struct {
 // checkCoversComponents refuses an answer that is not about exactly these components.
 func (s lockStatus) checkCoversComponents(ids []string) error {
 	fail := func(format string, args ...any) error {
-		return lifecycle.Errorf(lifecycle.Internal, "", "", "HSM's answer about locks "+format+": check the proxies between this program and HSM", args...)
+		return lifecycle.Internal.Errorf("HSM's answer about locks "+format+": check the proxies between this program and HSM", args...)
 	}
 	told := map[string]bool{}
 	tell := func(id string) error {

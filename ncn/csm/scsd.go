@@ -32,7 +32,7 @@ func NewSCSD(cfg Config) *SCSD {
 // could not look it up; Internal for an answer about another BMC; Invalid, Unauthenticated, Denied, Canceled, Timeout.
 func (s *SCSD) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := s.lookupCredential(ctx, name)
-	return cred, lifecycle.Wrap(err, "csm.SCSD.Credential", "")
+	return cred, lifecycle.WrapOp(err, "csm.SCSD.Credential")
 }
 
 func (s *SCSD) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
@@ -75,18 +75,16 @@ func (t *scsdTargets) UnmarshalJSON(text []byte) error {
 func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err error) {
 	switch {
 	case len(t) == 0:
-		return none, lifecycle.Errorf(lifecycle.NotFound, "", "",
-			"SCSD omits %s, which happens when its HSM state is not On or Ready: look at `cray hsm state components describe %s`", xname, xname)
+		return none, lifecycle.NotFound.Errorf("SCSD omits %s, which happens when its HSM state is not On or Ready: look at `cray hsm state components describe %s`", xname, xname)
 	case len(t) > 1 || t[0].Xname != xname:
-		return none, lifecycle.Errorf(lifecycle.Internal, "", "",
-			"SCSD was asked for %s, but answered for another BMC or for several: check the proxies between this program and SCSD", xname)
+		return none, lifecycle.Internal.Errorf("SCSD was asked for %s, but answered for another BMC or for several: check the proxies between this program and SCSD", xname)
 	}
 	switch code := t[0].StatusCode; code {
 	case http.StatusOK:
 		return bmcCredential("SCSD", xname, t[0].Username, t[0].Password)
 	case http.StatusNotFound:
-		return none, lifecycle.Errorf(lifecycle.NotFound, "", "", "SCSD has no credentials for %s (StatusCode 404): store them in Vault", xname)
+		return none, lifecycle.NotFound.Errorf("SCSD has no credentials for %s (StatusCode 404): store them in Vault", xname)
 	default:
-		return none, lifecycle.Errorf(lifecycle.Unavailable, "", "", "SCSD could not look up the credentials of %s (StatusCode %d): look at its log and at Vault", xname, code)
+		return none, lifecycle.Unavailable.Errorf("SCSD could not look up the credentials of %s (StatusCode %d): look at its log and at Vault", xname, code)
 	}
 }

@@ -53,7 +53,7 @@ func NewTokens(cfg TokensConfig) *Tokens {
 // and Timeout, and those of the credentials.
 func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := t.cached.Get(ctx, fresh, "a token", t.fetchToken)
-	return token, lifecycle.Wrap(err, "csm.Tokens.Token", "")
+	return token, lifecycle.WrapOp(err, "csm.Tokens.Token")
 }
 
 // fetchToken gets a token. When Keycloak refuses the secret and Credentials is a cache, fetch clears the cached secret and tries
@@ -69,7 +69,7 @@ func (t *Tokens) fetchToken(ctx context.Context) (token lifecycle.Secret, end ti
 
 func (t *Tokens) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if t.cfg.Credentials == nil || t.cfg.Name == "" {
-		return none, end, lifecycle.Errorf(lifecycle.Invalid, "", "", "TokensConfig needs Credentials and Name to fetch a token: correct the configuration")
+		return none, end, lifecycle.Invalid.Errorf("TokensConfig needs Credentials and Name to fetch a token: correct the configuration")
 	}
 	cred, err := t.cfg.Credentials.Credential(ctx, t.cfg.Name)
 	if err != nil {
@@ -95,7 +95,7 @@ func (t *Tokens) requestToken(ctx context.Context) (none lifecycle.Secret, end t
 		return none, end, err
 	}
 	if answer.AccessToken == "" {
-		return none, end, lifecycle.Errorf(lifecycle.Unavailable, "", "", "Keycloak answered without a token: look at its log")
+		return none, end, lifecycle.Unavailable.Errorf("Keycloak answered without a token: look at its log")
 	}
 	return lifecycle.NewSecret(answer.AccessToken), tokenExpiry(start, answer.ExpiresIn), nil
 }

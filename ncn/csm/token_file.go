@@ -29,7 +29,7 @@ func NewTokenFile(path string) *TokenFile { return &TokenFile{path} }
 // it is not a regular file; Invalid when it does not contain exactly one printable word, or is too large.
 func (t *TokenFile) Token(ctx context.Context, _ bool) (lifecycle.Secret, error) {
 	token, err := t.readToken(ctx)
-	return token, lifecycle.Wrap(err, "csm.TokenFile.Token", "")
+	return token, lifecycle.WrapOp(err, "csm.TokenFile.Token")
 }
 
 func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err error) {
@@ -41,7 +41,7 @@ func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err e
 		return none, classifyFileError(err)
 	}
 	if !info.Mode().IsRegular() { // opening a pipe would block
-		return none, lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is not a regular file", t.path)
+		return none, lifecycle.Precondition.Errorf("%s is not a regular file", t.path)
 	}
 	f, err := os.Open(t.path)
 	if err != nil {
@@ -54,7 +54,7 @@ func (t *TokenFile) readToken(ctx context.Context) (none lifecycle.Secret, err e
 	}
 	token := bytes.TrimSpace(text)
 	if len(token) == 0 || len(text) > maxTokenBytes || bytes.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "%s does not contain exactly one token: correct the path or the file", t.path)
+		return none, lifecycle.Invalid.Errorf("%s does not contain exactly one token: correct the path or the file", t.path)
 	}
 	return lifecycle.NewSecret(string(token)), nil
 }

@@ -40,7 +40,7 @@ var _ lifecycle.Credentials = (*Vault)(nil)
 func NewVault(cfg VaultConfig) *Vault {
 	v := &Vault{path: "/" + strings.Trim(cmp.Or(cfg.Path, "secret/hms-creds"), "/") + "/"}
 	if cfg.Tokens == nil {
-		v.configErr = lifecycle.Errorf(lifecycle.Invalid, "", "", "VaultConfig.Tokens is nil: set one, such as csm.NewVaultLogin(…)")
+		v.configErr = lifecycle.Invalid.Errorf("VaultConfig.Tokens is nil: set one, such as csm.NewVaultLogin(…)")
 	}
 	open := func(tokens lifecycle.TokenSource) *httpx.Client {
 		return httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: withVaultToken(cfg.HTTP), Tokens: tokens,
@@ -55,7 +55,7 @@ func NewVault(cfg VaultConfig) *Vault {
 // the secret; Invalid, Unavailable, Canceled, Timeout, and those of the tokens.
 func (v *Vault) Credential(ctx context.Context, name string) (lifecycle.Credential, error) {
 	cred, err := v.lookupCredential(ctx, name)
-	return cred, lifecycle.Wrap(err, "csm.Vault.Credential", "")
+	return cred, lifecycle.WrapOp(err, "csm.Vault.Credential")
 }
 
 func (v *Vault) lookupCredential(ctx context.Context, name string) (none lifecycle.Credential, err error) {
@@ -78,7 +78,7 @@ func (v *Vault) lookupCredential(ctx context.Context, name string) (none lifecyc
 		return none, redactResponseDetail(err, "Vault")
 	}
 	if answer.Data == nil {
-		return none, lifecycle.Errorf(lifecycle.Invalid, "", "", "Vault answered without data: check that VaultConfig.Path leads to a key-value store of version 1")
+		return none, lifecycle.Invalid.Errorf("Vault answered without data: check that VaultConfig.Path leads to a key-value store of version 1")
 	}
 	return bmcCredential("Vault", xname, answer.Data.Username, answer.Data.Password)
 }
@@ -152,12 +152,12 @@ func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 // and those of the JWT.
 func (l *VaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
 	token, err := l.cached.Get(ctx, fresh, "a login to Vault", l.requestToken)
-	return token, lifecycle.Wrap(err, "csm.VaultLogin.Token", "")
+	return token, lifecycle.WrapOp(err, "csm.VaultLogin.Token")
 }
 
 func (l *VaultLogin) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if l.cfg.JWT == nil || l.cfg.Role == "" {
-		return none, end, lifecycle.Errorf(lifecycle.Invalid, "", "", "VaultLoginConfig needs Role and JWT: correct the configuration")
+		return none, end, lifecycle.Invalid.Errorf("VaultLoginConfig needs Role and JWT: correct the configuration")
 	}
 	jwt, err := l.cfg.JWT.Token(ctx, true)
 	if err != nil {
@@ -181,13 +181,13 @@ func (l *VaultLogin) requestToken(ctx context.Context) (none lifecycle.Secret, e
 		Secrets:    []lifecycle.Secret{jwt},
 	}, &answer)
 	if lifecycle.KindOf(err) == lifecycle.Denied {
-		return none, end, lifecycle.Errorf(lifecycle.Unauthenticated, "", "", "Vault refuses the service account for its role %.100q; bind them, or correct the role: %w", l.cfg.Role, redactResponseDetail(err, "Vault"))
+		return none, end, lifecycle.Unauthenticated.Errorf("Vault refuses the service account for its role %.100q; bind them, or correct the role: %w", l.cfg.Role, redactResponseDetail(err, "Vault"))
 	}
 	if err != nil {
 		return none, end, redactResponseDetail(err, "Vault")
 	}
 	if answer.Auth.Token == "" {
-		return none, end, lifecycle.Errorf(lifecycle.Unavailable, "", "", "Vault answered a login without a token: look at its log")
+		return none, end, lifecycle.Unavailable.Errorf("Vault answered a login without a token: look at its log")
 	}
 	seconds, _ := answer.Auth.Lease.Int64() // a malformed number counts as 0
 	return lifecycle.NewSecret(answer.Auth.Token), tokenExpiry(start, seconds), nil

@@ -132,8 +132,7 @@ func findComponent(ctx context.Context, cfs Configuration, xname string) (*Compo
 }
 
 func newConfigFailedError(xname string, c Component) error {
-	return lifecycle.Errorf(lifecycle.Precondition, "", "",
-		"configuration %s failed after %d attempts; %s", c.Desired, c.Errors, configurationHint(xname))
+	return lifecycle.Precondition.Errorf("configuration %s failed after %d attempts; %s", c.Desired, c.Errors, configurationHint(xname))
 }
 
 func configurationHint(xname string) string {
@@ -145,7 +144,7 @@ func checkCFSArgs(op string, cfs Configuration, xname string) error {
 		return lifecycle.Errorf(lifecycle.Invalid, op, xname, "the configuration service is nil; give one")
 	}
 	if xname == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the xname is empty; give the node's xname")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the xname is empty; give the node's xname")
 	}
 	return nil
 }

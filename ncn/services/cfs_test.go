@@ -34,7 +34,7 @@ func TestConfigured(t *testing.T) {
 		"disabled":          {is: services.Component{Status: services.FullyConfigured, Desired: "site"}, before: fine, after: notYet},
 		"pending, disabled": {is: services.Component{Status: services.Configuring, Desired: "site"}, before: fine, after: notYet},
 		"not known":         {err: lifecycle.NotFound, before: fine, after: fine},
-		"down":              {err: lifecycle.Errorf(lifecycle.Unavailable, "toy", "", "down"), before: answer{kind: lifecycle.Unavailable}, after: answer{kind: lifecycle.Unavailable}},
+		"down":              {err: lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "down"), before: answer{kind: lifecycle.Unavailable}, after: answer{kind: lifecycle.Unavailable}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &workerSite{component: func() (services.Component, error) { return tt.is, tt.err }}

@@ -28,7 +28,7 @@ func WaitForEtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
 	if err := checkAPIArg(op, api == nil); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(waitForEtcdPods(ctx, api, newOptions(opts)), op, "")
+	return lifecycle.WrapOp(waitForEtcdPods(ctx, api, newOptions(opts)), op)
 }
 
 func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
@@ -50,7 +50,7 @@ func CheckEtcdPods(ctx context.Context, api kube.API, opts ...Option) (ok bool, 
 		return false, "", err
 	}
 	ok, why, err = checkEtcdPods(ctx, api, newOptions(opts))
-	return ok, why, lifecycle.Wrap(err, op, "")
+	return ok, why, lifecycle.WrapOp(err, op)
 }
 
 func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {

@@ -68,7 +68,7 @@ func TestEtcdPodsErrors(t *testing.T) {
 	_, _, err := services.CheckEtcdPods(t.Context(), s)
 	require.ErrorContains(t, err, "services/cray-odd cannot be read")
 
-	s.fails = lifecycle.Errorf(lifecycle.Denied, "toy", "", "no")
+	s.fails = lifecycle.OpErrorf(lifecycle.Denied, "toy", "no")
 	_, _, err = services.CheckEtcdPods(t.Context(), s)
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.ErrorIs(t, services.WaitForEtcdPods(t.Context(), s), lifecycle.Denied)
@@ -82,7 +82,7 @@ func TestEtcdPodsErrors(t *testing.T) {
 func TestEtcdPodsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newWorkerSite()
-		s.fails = lifecycle.Errorf(lifecycle.Unavailable, "toy", "", "restarting")
+		s.fails = lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "restarting")
 		s.scheduleChange(time.Minute, func() { s.fails = nil })
 		start := time.Now()
 		require.NoError(t, services.WaitForEtcdPods(t.Context(), s))

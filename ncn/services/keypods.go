@@ -76,12 +76,12 @@ func checkNodeArgs(op string, missing bool, node string) error {
 	if err := checkAPIArg(op, missing); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(lifecycle.CheckName(node), op, "")
+	return lifecycle.WrapOp(lifecycle.CheckName(node), op)
 }
 
 func checkAPIArg(op string, missing bool) error {
 	if missing {
-		return lifecycle.Errorf(lifecycle.Invalid, op, "", "the Kubernetes API is nil; give one, such as kubeclient.New(…)")
+		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the Kubernetes API is nil; give one, such as kubeclient.New(…)")
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func NexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 		return nil, err
 	}
 	images, err := readNexusImages(ctx, api)
-	return images, lifecycle.Wrap(err, op, "")
+	return images, lifecycle.WrapOp(err, op)
 }
 
 func readNexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
@@ -50,8 +50,7 @@ func readNexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 		err = lifecycle.NotFound
 	}
 	if errors.Is(err, lifecycle.NotFound) {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "",
-			"config map %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
+		return nil, lifecycle.NotFound.Errorf("config map %s, which lists the images that Nexus needs, does not exist; deploy cray-precache-images", name)
 	}
 	if err != nil {
 		return nil, err
@@ -67,8 +66,7 @@ func readNexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 		return nil, fmt.Errorf("config map %s, %s: %w; correct it", name, precacheKey, err)
 	}
 	if len(images) == 0 {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "",
-			"config map %s has no image in %s; deploy cray-precache-images again", name, precacheKey)
+		return nil, lifecycle.NotFound.Errorf("config map %s has no image in %s; deploy cray-precache-images again", name, precacheKey)
 	}
 	return images, nil
 }
@@ -98,8 +96,7 @@ func checkImage(image string) error {
 	if len(image) <= maxReferenceLength && imageReferencePattern.MatchString(image) {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, "", "",
-		"%.200q is not an image reference such as example.com/sonatype/nexus3:3.38.0", image)
+	return lifecycle.Invalid.Errorf("%.200q is not an image reference such as example.com/sonatype/nexus3:3.38.0", image)
 }
 
 // PullImages has every worker except w.Node pull the images, so that Nexus can start on any of them. Workers are the nodes
@@ -125,7 +122,7 @@ func PullImages(ctx context.Context, w Worker, images []string) error {
 
 func pullImages(ctx context.Context, w Worker, images []string) error {
 	if len(images) == 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "no image is named; name each one")
+		return lifecycle.Invalid.Errorf("no image is named; name each one")
 	}
 	for _, image := range images {
 		if err := checkImage(image); err != nil {
@@ -238,8 +235,7 @@ func listOtherWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
 		if alone || err != nil {
 			return nil, err
 		}
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"no other worker can take Nexus while %s is away (%s); bring one back first", w.Node.Name,
+		return nil, lifecycle.Precondition.Errorf("no other worker can take Nexus while %s is away (%s); bring one back first", w.Node.Name,
 			cmp.Or(joinReasons(unfit), "none is in Kubernetes"))
 	}
 	if len(unfit) > 0 {

@@ -56,7 +56,7 @@ func TestNexusImagesMissing(t *testing.T) {
 	require.ErrorContains(t, err, "deploy cray-precache-images")
 
 	s, _ := newWorkerSite()
-	s.fails = lifecycle.Errorf(lifecycle.Unavailable, "toy", "", "down")
+	s.fails = lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "down")
 	_, err = services.NexusImages(t.Context(), s)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 

@@ -35,7 +35,7 @@ func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
 	if err := checkAPIArg(op, api == nil); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(waitForPostgres(ctx, api, newOptions(opts)), op, "")
+	return lifecycle.WrapOp(waitForPostgres(ctx, api, newOptions(opts)), op)
 }
 
 func waitForPostgres(ctx context.Context, api kube.API, o options) error {
@@ -62,7 +62,7 @@ func CheckPostgres(ctx context.Context, api kube.API, opts ...Option) (ok bool, 
 		return false, "", err
 	}
 	ok, why, err = checkPostgres(ctx, api, newOptions(opts))
-	return ok, why, lifecycle.Wrap(err, op, "")
+	return ok, why, lifecycle.WrapOp(err, op)
 }
 
 func checkPostgres(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {

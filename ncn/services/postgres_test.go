@@ -212,7 +212,7 @@ func TestPostgresErrors(t *testing.T) {
 	_, _, err := services.CheckPostgres(t.Context(), s)
 	require.ErrorContains(t, err, "postgresql services/odd cannot be read")
 
-	s.fails = lifecycle.Errorf(lifecycle.Denied, "toy", "", "no")
+	s.fails = lifecycle.OpErrorf(lifecycle.Denied, "toy", "no")
 	require.ErrorIs(t, services.WaitForPostgres(t.Context(), s), lifecycle.Denied)
 	_, _, err = services.CheckPostgres(t.Context(), nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)

@@ -122,5 +122,5 @@ func checkCPSArgs(op string, cps Projection, node string) error {
 	if cps == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, node, "the projection service is nil; give one")
 	}
-	return lifecycle.Wrap(lifecycle.CheckName(node), op, "")
+	return lifecycle.WrapOp(lifecycle.CheckName(node), op)
 }

@@ -30,15 +30,14 @@ type transport struct {
 func (w Worker) validate(needed ...transport) error {
 	for _, t := range append([]transport{{"API", w.API == nil}}, needed...) {
 		if t.missing {
-			return lifecycle.Errorf(lifecycle.Invalid, "", "", "Worker.%s is nil; set it", t.name)
+			return lifecycle.Invalid.Errorf("Worker.%s is nil; set it", t.name)
 		}
 	}
 	if err := lifecycle.CheckName(w.Node.Name); err != nil {
 		return err
 	}
 	if w.Node.Role != lifecycle.Worker {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "",
-			"%s is a %q in the inventory, and these checks are for a worker", w.Node.Name, w.Node.Role)
+		return lifecycle.Precondition.Errorf("%s is a %q in the inventory, and these checks are for a worker", w.Node.Name, w.Node.Role)
 	}
 	return nil
 }

@@ -99,7 +99,7 @@ func (s *workerSite) Objects(_ context.Context, q kube.ObjectQuery) ([]kube.Obje
 	if list, ok := s.objects[kube.ObjectQuery{Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}]; ok {
 		return list, nil
 	}
-	return nil, lifecycle.Errorf(lifecycle.NotFound, "toy", "", "no %s %s/%s", q.Resource, q.Namespace, q.Name)
+	return nil, lifecycle.OpErrorf(lifecycle.NotFound, "toy", "no %s %s/%s", q.Resource, q.Namespace, q.Name)
 }
 
 func (*workerSite) CheckConfiguration(context.Context, string) error       { return nil }

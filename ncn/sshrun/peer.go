@@ -27,7 +27,7 @@ var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za
 // parsePeer checks the node. A malformed name, address or port is Invalid.
 func (r *Runner) parsePeer(op string, node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
-		return peer{}, lifecycle.Wrap(err, op, "")
+		return peer{}, lifecycle.WrapOp(err, op)
 	}
 	p := peer{op: op, name: node.Name, host: node.Addr, port: strconv.Itoa(r.cfg.Port)}
 	if node.Addr == "" {

@@ -49,7 +49,7 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	defer v.mu.Unlock()
 	v.asked++
 	if what != "bmc/"+name {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "vault", "", "no %s", what)
+		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "vault", "no %s", what)
 	}
 	if v.answer != nil {
 		return v.answer(v.asked)
@@ -173,7 +173,7 @@ func TestLostAnswer(t *testing.T) {
 func TestLostAnswerIsResolved(t *testing.T) {
 	m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == powertest.Do && c.N == 1 {
-			return true, lifecycle.Errorf(lifecycle.Unknown, "test", "", "lost")
+			return true, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
 		}
 		return true, nil
 	}}
@@ -592,7 +592,7 @@ func TestCompletionCodes(t *testing.T) {
 	} {
 		t.Run(string(kind), func(t *testing.T) {
 			m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
-				return false, lifecycle.Errorf(kind, "test", "", "no")
+				return false, lifecycle.OpErrorf(kind, "test", "no")
 			}}
 			r := newBMCFixture(t, m, ipmi.Config{})
 			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)

@@ -94,7 +94,7 @@ func New(cfg Config) *Controller {
 
 func (cfg Config) validate() error {
 	invalid := func(format string, args ...any) error {
-		return lifecycle.Errorf(lifecycle.Invalid, "redfish.New", "", format, args...)
+		return lifecycle.OpErrorf(lifecycle.Invalid, "redfish.New", format, args...)
 	}
 	switch {
 	case cfg.Credentials == nil:

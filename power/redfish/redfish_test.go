@@ -50,7 +50,7 @@ func (v *countingCredentials) Credential(_ context.Context, what string) (lifecy
 	defer v.mu.Unlock()
 	v.asked++
 	if !strings.HasPrefix(what, "bmc/x3000c0s") {
-		return lifecycle.Credential{}, lifecycle.Errorf(lifecycle.NotFound, "vault", "", "no %s", what)
+		return lifecycle.Credential{}, lifecycle.OpErrorf(lifecycle.NotFound, "vault", "no %s", what)
 	}
 	if v.answer != nil {
 		return v.answer(v.asked)
@@ -376,7 +376,7 @@ func TestLostAnswer(t *testing.T) {
 	t.Run("of a question", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.N == 1 {
-				return false, lifecycle.Errorf(lifecycle.Unknown, "test", "", "lost")
+				return false, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
 			}
 			return true, nil
 		}}
@@ -391,7 +391,7 @@ func TestLostAnswer(t *testing.T) {
 func dropFirstResponse(op powertest.Op) func(context.Context, powertest.Call) (bool, error) {
 	return func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == op && c.N == 1 {
-			return true, lifecycle.Errorf(lifecycle.Unknown, "test", "", "lost")
+			return true, lifecycle.OpErrorf(lifecycle.Unknown, "test", "lost")
 		}
 		return true, nil
 	}
@@ -407,7 +407,7 @@ func TestKinds(t *testing.T) {
 		t.Run(string(backend), func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 				if c.Op == powertest.Do {
-					return false, lifecycle.Errorf(backend, "test", "", "no")
+					return false, lifecycle.OpErrorf(backend, "test", "no")
 				}
 				return true, nil
 			}}

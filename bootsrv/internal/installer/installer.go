@@ -75,7 +75,7 @@ func parseOS(asked string) (string, error) {
 	if asked == "" || slices.Contains([]string{"rhel", "debian", "cumulus", "sonic"}, name) {
 		return name, nil
 	}
-	return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the os must be one of rhel, debian, cumulus, sonic, with or without a version")
+	return "", lifecycle.Invalid.Errorf("the os must be one of rhel, debian, cumulus, sonic, with or without a version")
 }
 
 // String returns m in the form of the request's parameters.

@@ -33,7 +33,7 @@ func ParseType(asked, name string) (string, error) {
 		}
 		return RPM, nil
 	}
-	return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the package type must be one of rpm, deb, tar, tgz, tar.gz")
+	return "", lifecycle.Invalid.Errorf("the package type must be one of rpm, deb, tar, tgz, tar.gz")
 }
 
 // ParseArch returns the rpm name of the architecture that the client asked for. Default: x86_64.
@@ -44,7 +44,7 @@ func ParseArch(asked string) (string, error) {
 	if arch, ok := nodekey.NormalizeArch(asked); ok {
 		return arch, nil
 	}
-	return "", lifecycle.Errorf(lifecycle.Invalid, "", "", "the architecture must be one of x86_64, amd64, aarch64, arm64")
+	return "", lifecycle.Invalid.Errorf("the architecture must be one of x86_64, amd64, aarch64, arm64")
 }
 
 // ContentType returns the Content-Type for the file name of a package.

@@ -47,7 +47,7 @@ type Template struct {
 func Parse(name string, text []byte) (*Template, error) {
 	set, err := texttemplate.New(name).Option("missingkey=error").Funcs(escapeFuncs()).Parse(string(text))
 	if err != nil {
-		return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "invalid template: %w", err)
+		return nil, lifecycle.Precondition.Errorf("invalid template: %w", err)
 	}
 	t := &Template{name: name, tree: set}
 	for _, part := range set.Templates() {
@@ -55,7 +55,7 @@ func Parse(name string, text []byte) (*Template, error) {
 			continue
 		}
 		if err := t.escapeList(part.Root); err != nil {
-			return nil, lifecycle.Errorf(lifecycle.Precondition, "", "", "invalid template %s: %w", name, err)
+			return nil, lifecycle.Precondition.Errorf("invalid template %s: %w", name, err)
 		}
 	}
 	return t, nil
@@ -211,7 +211,7 @@ func variableNames(p *parse.PipeNode) string {
 // NotFound error. All other errors are Precondition. They name the line and the variable, and never contain a value.
 func (t *Template) Render(dst []byte, n *Node, v Vars) ([]byte, error) {
 	if n == nil && t.PerNode {
-		return nil, lifecycle.Errorf(lifecycle.NotFound, "", "", "%s depends on the node, but no node has this address: add the node", t.name)
+		return nil, lifecycle.NotFound.Errorf("%s depends on the node, but no node has this address: add the node", t.name)
 	}
 	w := &limitedBuffer{data: dst, left: v.Limit}
 	if v.Limit <= 0 {
@@ -263,7 +263,7 @@ func (t *Template) sanitizeError(err error, n *Node, v Vars) error {
 		host = n.Name
 	}
 	refuse := func(format string, args ...any) error {
-		return lifecycle.Errorf(lifecycle.Precondition, "", host, format, args...)
+		return lifecycle.WrapHost(lifecycle.Precondition.Errorf(format, args...), host)
 	}
 	line := "?"
 	if m := lineNumberPattern.FindStringSubmatch(err.Error()); m != nil {

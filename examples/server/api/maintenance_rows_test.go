@@ -41,7 +41,7 @@ func (n *recordingPlugins) newPlugin() maintenance.Plugin {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			if n.broken == text {
-				return lifecycle.Errorf(lifecycle.Precondition, "", "", "%s is broken", text)
+				return lifecycle.Precondition.Errorf("%s is broken", text)
 			}
 			n.did = append(n.did, fmt.Sprint(text, " ", t.Metadata["openstack_release"], " ", t.Action.Metadata["upgrade"]))
 			return nil

@@ -145,7 +145,7 @@ func newestDocs(folder string) (string, error) {
 	}
 	entries, err := os.ReadDir(folder)
 	if err != nil {
-		return "", lifecycle.Errorf(lifecycle.Internal, "", "", "the folder of documentation packages: %w", err)
+		return "", lifecycle.Internal.Errorf("the folder of documentation packages: %w", err)
 	}
 	var newest os.FileInfo
 	for _, e := range entries {
@@ -170,7 +170,7 @@ func (s *Server) postUpgrade(c *Call, _ None) (job.Status, error) {
 	case "storage":
 		role = lifecycle.Storage
 	default:
-		return job.Status{}, lifecycle.Errorf(lifecycle.Invalid, "", "", "there is no type %q: want kubernetes or storage", kind)
+		return job.Status{}, lifecycle.Invalid.Errorf("there is no type %q: want kubernetes or storage", kind)
 	}
 	nodes, err := s.Site.Inventory.Nodes(c.Context())
 	if err != nil {
@@ -178,7 +178,7 @@ func (s *Server) postUpgrade(c *Call, _ None) (job.Status, error) {
 	}
 	i := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == role })
 	if i < 0 {
-		return job.Status{}, lifecycle.Errorf(lifecycle.NotFound, "", "", "the inventory has no %s node", role)
+		return job.Status{}, lifecycle.NotFound.Errorf("the inventory has no %s node", role)
 	}
 	return s.submitJob(c, "/operations", ncn.Spec{Op: ncn.OpPostUpgrade, Hosts: []string{nodes[i].Name}})
 }

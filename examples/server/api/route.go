@@ -98,20 +98,20 @@ func decodeJSONBody(r *http.Request, in any) error {
 	text, err := io.ReadAll(io.LimitReader(r.Body, bodyLimit+1))
 	switch {
 	case err != nil:
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the body cannot be read: %w", err)
+		return lifecycle.Invalid.Errorf("the body cannot be read: %w", err)
 	case len(text) > bodyLimit:
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the body is longer than %d bytes", bodyLimit)
+		return lifecycle.Invalid.Errorf("the body is longer than %d bytes", bodyLimit)
 	case len(bytes.TrimSpace(text)) == 0:
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the body is missing: send JSON, see /openapi.json")
+		return lifecycle.Invalid.Errorf("the body is missing: send JSON, see /openapi.json")
 	}
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	d.UseNumber() // a plug-in must not get the version 1.1 for 1.10
 	if err := d.Decode(in); err != nil {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the body does not match /openapi.json: %w", err)
+		return lifecycle.Invalid.Errorf("the body does not match /openapi.json: %w", err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the body has more than one JSON value")
+		return lifecycle.Invalid.Errorf("the body has more than one JSON value")
 	}
 	return nil
 }

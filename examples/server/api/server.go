@@ -140,7 +140,7 @@ func (s *Server) Check(ctx context.Context) error {
 	defer cancel()
 	nodes, err := s.Site.Inventory.Nodes(ctx)
 	if err != nil {
-		return lifecycle.Wrap(err, "api.Check", "")
+		return lifecycle.WrapOp(err, "api.Check")
 	}
 	for _, n := range nodes {
 		if n.Name == "reboot" || n.Name == "rebuild" {

@@ -165,7 +165,7 @@ func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, e
 	for _, n := range nodes {
 		entry, err := c.site.BSS.Get(ctx, n.XName)
 		if err != nil {
-			return nil, lifecycle.Wrap(err, "", n.Name)
+			return nil, lifecycle.WrapHost(err, n.Name)
 		}
 		if bss.Armed(entry) {
 			count++

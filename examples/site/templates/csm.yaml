@@ -45,7 +45,7 @@ bmcs:
   locks:
     # A reservation, such as that of a firmware update, still refuses every command.
     allowLocked: CSM keeps all management nodes locked against its power and firmware services
-    #allowUnlisted: {because: it is on the site's network, bmcs: [x3000c0s1b0]}   # (m001)
+    #allowUnlisted: {reason: it is on the site's network, bmcs: [x3000c0s1b0]}   # (m001)
 
 #nodes:
 #  ncn-m001: {bmc: 192.0.2.10}   # (m001)

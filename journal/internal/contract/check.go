@@ -18,7 +18,7 @@ func checkTargetName(target string) error {
 	if strings.Trim(target, ".") != "" && len(target) <= 200 && !strings.ContainsFunc(target, bad) {
 		return nil
 	}
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "%q is not the name of a target: want 1 to 200 bytes without slashes and control "+
+	return lifecycle.Invalid.Errorf("%q is not the name of a target: want 1 to 200 bytes without slashes and control "+
 		"characters, and not only dots", target)
 }
 
@@ -39,7 +39,7 @@ func CheckAcquire(ctx context.Context, target, run, owner string) error {
 		return err
 	}
 	if owner == "" {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "a lease needs an owner: DefaultOwner gives one")
+		return lifecycle.Invalid.Errorf("a lease needs an owner: DefaultOwner gives one")
 	}
 	return ctx.Err()
 }
@@ -47,7 +47,7 @@ func CheckAcquire(ctx context.Context, target, run, owner string) error {
 // CheckQuery checks the arguments of Find.
 func CheckQuery(ctx context.Context, q lifecycle.Query) error {
 	if q.Limit < 0 {
-		return lifecycle.Errorf(lifecycle.Invalid, "", "", "the limit %d is negative: use 0 for no limit", q.Limit)
+		return lifecycle.Invalid.Errorf("the limit %d is negative: use 0 for no limit", q.Limit)
 	}
 	if q.After != "" {
 		return cmp.Or(lifecycle.CheckRunID(q.After), ctx.Err())

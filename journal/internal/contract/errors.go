@@ -9,29 +9,29 @@ import (
 // DrivenError refuses a resource that owner drives for run.
 func DrivenError(resource, run, owner string) error {
 	held := &lifecycle.LockedError{Resource: resource, Run: run, Owner: owner}
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w: wait for that process to end, or cancel its run", held)
+	return lifecycle.Conflict.Errorf("%w: wait for that process to end, or cancel its run", held)
 }
 
 // UnfinishedError refuses a target that has another, unfinished run, last driven by owner.
 func UnfinishedError(target, run, owner string) error {
 	held := &lifecycle.LockedError{Resource: target, Run: run, Owner: cmp.Or(owner, "an unknown driver")}
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "%w, which is unfinished: resume or cancel that run first", held)
+	return lifecycle.Conflict.Errorf("%w, which is unfinished: resume or cancel that run first", held)
 }
 
 // LeaseLostError refuses a lease that is no longer valid.
 func LeaseLostError(lease lifecycle.Lease) error {
-	return lifecycle.Errorf(lifecycle.Conflict, "", "", "the lease of run %s (epoch %d) is not valid: it was released or superseded, or another journal "+
+	return lifecycle.Conflict.Errorf("the lease of run %s (epoch %d) is not valid: it was released or superseded, or another journal "+
 		"issued it; nothing was written: stop, and resume the run to drive it again", lease.Run, lease.Epoch)
 }
 
 // OtherTargetError refuses a second target for a run.
 func OtherTargetError(run, has, asked string) error {
-	return lifecycle.Errorf(lifecycle.Invalid, "", "", "run %s belongs to target %s, not %s: use a new name for this run", run, has, asked)
+	return lifecycle.Invalid.Errorf("run %s belongs to target %s, not %s: use a new name for this run", run, has, asked)
 }
 
 // NoRunError is the error for a run without records.
 func NoRunError(run string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "", "", "there is no run %s: list the runs to see their names", run)
+	return lifecycle.NotFound.Errorf("there is no run %s: list the runs to see their names", run)
 }
 
 // NewerFormatError refuses data in a format that this version cannot read.

@@ -58,10 +58,10 @@ func sortByEpoch(heads []lifecycle.RunSummary) {
 // CheckRemovable refuses to remove a run that has changed since h was read, or is open.
 func CheckRemovable(h, now lifecycle.RunSummary) error {
 	if now.Rev != h.Rev || now.Epoch != h.Epoch || !now.Began.Equal(h.Began) {
-		return lifecycle.Errorf(lifecycle.Conflict, "", "", "run %s has changed, and was kept: read it again", h.Run)
+		return lifecycle.Conflict.Errorf("run %s has changed, and was kept: read it again", h.Run)
 	}
 	if now.State == lifecycle.StateOpen {
-		return lifecycle.Errorf(lifecycle.Precondition, "", "", "run %s is open: resume or cancel it first", h.Run)
+		return lifecycle.Precondition.Errorf("run %s is open: resume or cancel it first", h.Run)
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func CanReturn(ctx context.Context, b NetworkBoot) error {
 }
 
 func newReturnError(kind lifecycle.Kind, format string, args ...any) error {
-	return lifecycle.Errorf(kind, "ncn.CanReturn", "", format, args...)
+	return lifecycle.OpErrorf(kind, "ncn.CanReturn", format, args...)
 }
 
 const setAnotherImage = "give another image, or set one (operation boot-parameters)"

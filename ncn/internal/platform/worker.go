@@ -37,7 +37,7 @@ func (n Node) checkServers(ctx context.Context, feature string, width int) error
 		what, advice = "an iSCSI target with LUNs", "see systemctl status sbps-marshal and targetcli ls"
 	}
 	if spare > 0 {
-		advice += ", or lower the width"
+		advice += ", or run fewer nodes at once"
 	}
 	return lifecycle.Precondition.Errorf("compute nodes need %d other workers that serve %s, and have %d; %s",
 		minServers+spare, what, serving, advice)
