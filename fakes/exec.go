@@ -106,9 +106,9 @@ func (e *exitError) Error() string { return "exit status " + strconv.Itoa(e.stat
 // isWriteCommand reports whether the command of that name changes anything.
 func isWriteCommand(name string) bool {
 	switch name {
-	case "ncn.inspect", "ncn.disks", "ncn.wipe-look", "ncn.backup", "ncn.sums", "ncn.docs-look", "ncn.validate", "ncn.ceph-look", "ncn.ceph-key",
-		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.offers", "ncn.admin-conf", "ncn.public-keys",
-		"ncn.changed", "ncn.features", "ncn.docs-fetch", "ncn.ceph-images", scontrolShow, squeueJobs:
+	case "ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.backup", "ncn.checksums", "ncn.docs-status", "ncn.validate", "ncn.ceph-status", "ncn.ceph-key",
+		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.osds", "ncn.http-status", "ncn.has-resource", "ncn.admin-conf", "ncn.public-keys",
+		"ncn.changed-files", "ncn.features", "ncn.docs-fetch", "ncn.ceph-images", scontrolShow, squeueJobs:
 		return false
 	}
 	return true
@@ -125,21 +125,21 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 		return m.startWipe(call, cmd.Args, stdin, stdout)
 	case "ncn.wipe-fence":
 		m.raiseWipeEpoch(cmd.Args[0], cmd.Args[1])
-	case "ncn.wipe-look":
+	case "ncn.wipe-status":
 		m.printWipeStatus(cmd.Args[0], stdout)
 	case "ncn.backup":
 		return m.writeBackupArchive(cmd.Args[1:], stdout, stderr)
 	case "ncn.restore":
 		return m.restoreArchive(cmd.Args[0], stdin, stderr)
-	case "ncn.sums":
+	case "ncn.checksums":
 		m.printChecksums(cmd.Args[1:], stdout)
-	case "ncn.changed":
+	case "ncn.changed-files":
 		m.printChangedFiles(cmd.Args[1:], stdout)
 	case "ncn.mark-files":
 		m.putFile(filesMark, strings.Join(cmd.Args, " ")+"\n", 0o644)
 	case "ncn.docs":
 		return m.installDocsPackage(cmd.Args, stdin, stdout, stderr)
-	case "ncn.docs-look":
+	case "ncn.docs-status":
 		m.printDocsStatus(cmd.Args, stdout)
 	case "ncn.validate":
 		return m.runValidateScript(cmd.Args, stdin, stdout, stderr)
@@ -160,17 +160,17 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 	case "ncn.reload-network":
 	case "ncn.csm-script":
 		return m.runCSMScript(cmd.Args[1:], stderr)
-	case "ncn.ceph-look", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "ncn.ceph-monitoring",
+	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "ncn.ceph-monitoring",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images", "ncn.ceph-archive":
 		return c.runCephScript(cmd.Name, cmd.Args, stdout, stderr)
-	case "ncn.http-status", "ncn.offers", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf", "ncn.admin-conf-install",
+	case "ncn.http-status", "ncn.has-resource", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf", "ncn.admin-conf-install",
 		"ncn.public-keys", "ncn.spire-join":
 		return m.runServiceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)
 	case "ncn.features", "ncn.worker-prechecks", "ncn.image-cleanup", "ncn.docs-fetch", "ncn.ceph-pull":
 		return m.runFeatureScript(cmd.Name, cmd.Args, stdout, stderr)
 	case "ncn.osds":
 		_, _ = io.WriteString(stdout, m.logicalVolumes())
-	case "ncn.osds-forget":
+	case "ncn.osds-remove-files":
 		m.removeOSDFiles(cmd.Args[0], cmd.Args[1:])
 	case "ncn.ceph-service":
 		m.setService(cephTarget, cmd.Args[0] == "enable")

@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// printChangedFiles simulates changed.sh.
+// printChangedFiles simulates changed-files.sh.
 func (m *Machine) printChangedFiles(paths []string, w io.Writer) {
 	since := cmp.Or(m.files[cloudInitDisabled], m.files["/etc/cray/xname"], &File{})
 	for _, p := range paths {
@@ -137,7 +137,7 @@ func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*Fi
 	}
 }
 
-// printChecksums simulates sums.sh.
+// printChecksums simulates checksums.sh.
 func (m *Machine) printChecksums(paths []string, w io.Writer) {
 	for _, p := range paths {
 		f, ok := m.files[path.Clean("/"+p)]

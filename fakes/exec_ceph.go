@@ -20,7 +20,7 @@ func (c *Cluster) runCephScript(name string, args []string, stdout, stderr io.Wr
 	}
 	able := func(args ...string) bool { _, _, status := c.runCephCommand(args...); return status == 0 }
 	switch name {
-	case "ncn.ceph-look":
+	case "ncn.ceph-status":
 		c.printCephStatus(args[0], stdout)
 	case "ncn.ceph-noout":
 		ceph("osd", args[0]+"-group", "noout", args[1])
@@ -73,7 +73,7 @@ func (c *Cluster) runCephScript(name string, args []string, stdout, stderr io.Wr
 	return failed
 }
 
-// printCephStatus simulates ceph-look.sh.
+// printCephStatus simulates ceph-status.sh.
 func (c *Cluster) printCephStatus(node string, stdout io.Writer) {
 	health := c.formatCephHealth()
 	summary, _, _ := strings.Cut(health, "\n")
@@ -122,7 +122,7 @@ func (m *Machine) logicalVolumes() (out string) {
 	return out
 }
 
-// removeOSDFiles simulates osds-forget.sh.
+// removeOSDFiles simulates osds-remove-files.sh.
 func (m *Machine) removeOSDFiles(fsid string, osds []string) {
 	for _, osd := range osds {
 		for _, name := range m.filesUnder("/var/lib/ceph/" + fsid + "/osd." + osd) {

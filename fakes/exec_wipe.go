@@ -271,7 +271,7 @@ func (p *wipeProcess) exitWithState(state string) {
 	delete(p.m.files, p.dir+"/alive")
 }
 
-// printWipeStatus simulates wipe-look.sh.
+// printWipeStatus simulates wipe-status.sh.
 func (m *Machine) printWipeStatus(run string, stdout io.Writer) {
 	dir := wipeDir + run
 	xname, _ := m.readFile("/etc/cray/xname")

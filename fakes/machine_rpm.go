@@ -106,7 +106,7 @@ func (m *Machine) installDocsPackage(args []string, stdin io.Reader, stdout, std
 	return nil
 }
 
-// printDocsStatus simulates docs-look.sh.
+// printDocsStatus simulates docs-status.sh.
 func (m *Machine) printDocsStatus(args []string, stdout io.Writer) {
 	if m.packages[args[0]] == args[1] {
 		fmt.Fprintln(stdout, "installed")

@@ -132,7 +132,7 @@ func (m *Machine) RestartAPIServer() {
 	m.loadedKeys = m.encryptionKeys()
 }
 
-// offersService simulates offers.sh.
+// offersService simulates has-resource.sh.
 func (m *Machine) offersService(what string) bool {
 	return map[string]bool{
 		"admin.conf":      m.files[adminConf] != nil,
@@ -157,7 +157,7 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 		for _, url := range args[1:] {
 			fmt.Fprintf(stdout, "%03d\n", m.httpStatus(url))
 		}
-	case "ncn.offers":
+	case "ncn.has-resource":
 		fmt.Fprintln(stdout, map[bool]string{true: "yes", false: "no"}[m.offersService(args[0])])
 	case "ncn.api-restart":
 		m.loadedKeys = m.encryptionKeys()

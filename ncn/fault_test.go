@@ -51,7 +51,7 @@ func TestFaultsGotOver(t *testing.T) {
 		"BSS answers from before the write":        func(w *fakes.Cluster) { w.ServeStale(fakes.BSSGet.On(node).After(6)) },
 		"the connection is cut as the wipe starts": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.wipe-start")) },
 		"the node is not reached during the wipe": func(w *fakes.Cluster) {
-			w.Fail(fakes.Exec.Command("ncn.wipe-look").After(1).Times(2), lifecycle.Unavailable)
+			w.Fail(fakes.Exec.Command("ncn.wipe-status").After(1).Times(2), lifecycle.Unavailable)
 		},
 		"the connection is cut during the restore": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.restore")) },
 		"the node does not let us in right after its boot": func(w *fakes.Cluster) {

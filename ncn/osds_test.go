@@ -201,7 +201,7 @@ func TestDestroyOSDsForgetsOnce(t *testing.T) {
 		require.NoError(t, err)
 		var returned bool
 		w.OnCall(func(c fakes.Call) error {
-			require.False(t, returned && c.Name == "ncn.osds-forget", "the new OSDs would lose their files")
+			require.False(t, returned && c.Name == "ncn.osds-remove-files", "the new OSDs would lose their files")
 			return nil
 		}, func(c fakes.Call) error {
 			if c.Name == "ncn.ceph-return" && !returned {

@@ -100,7 +100,7 @@ func TestPostRebuildFaults(t *testing.T) {
 		"the answer is lost": func(w *fakes.Cluster) { w.LoseReply(fakes.Exec.Command("ncn.docs")) },
 		"the node is not reached for a while": func(w *fakes.Cluster) {
 			w.Fail(fakes.Exec.Command("ncn.docs").Times(3), lifecycle.Unavailable)
-			w.Fail(fakes.Exec.Command("ncn.docs-look").After(1).Times(2), lifecycle.Unavailable)
+			w.Fail(fakes.Exec.Command("ncn.docs-status").After(1).Times(2), lifecycle.Unavailable)
 		},
 		"the connection ends before it arrived": func(w *fakes.Cluster) { w.Fail(fakes.Exec.Command("ncn.docs"), lifecycle.Unknown) },
 	} {

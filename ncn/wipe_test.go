@@ -208,7 +208,7 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 				site.NewID = func() string { return "run-1" }
 				looks := 0
 				w.OnCall(nil, func(call fakes.Call) error {
-					if call.Name == "ncn.wipe-look" && countCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
+					if call.Name == "ncn.wipe-status" && countCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
 						if looks++; looks == 2 { // the erasing is under way
 							c.change(t, w)
 						}
@@ -253,7 +253,7 @@ func TestAnotherMachineForAMoment(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
 		looks, m := 0, w.Machine("ncn-w001")
 		w.OnCall(nil, func(call fakes.Call) error {
-			if call.Name == "ncn.wipe-look" && countCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
+			if call.Name == "ncn.wipe-status" && countCalls(w, fakes.Exec, "ncn.wipe-start") == 1 {
 				looks++
 				switch looks {
 				case 2, 12:

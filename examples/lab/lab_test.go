@@ -190,7 +190,7 @@ func (w wireLog) checkOrder(t *testing.T) {
 		if e.Node == w.node.Name || e.Source == lab.World {
 			continue
 		}
-		pulls := e.Source == lab.SSH && slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.offers"}, e.SSH.Command)
+		pulls := e.Source == lab.SSH && slices.Contains([]string{"", "ncn.pull-image", "ncn.inspect", "ncn.has-resource"}, e.SSH.Command)
 		require.True(t, pulls || e.Source == lab.HTTP || e.Source == lab.Kubernetes && (e.HTTP.Method == http.MethodGet || strings.Contains(e.HTTP.Path+string(e.HTTP.Body), "-failover")),
 			"nobody else is touched: %+v", e)
 	}
@@ -395,7 +395,7 @@ func (w wireLog) checkExecs(t *testing.T) int64 {
 	require.Equal(t, 1, begun["ncn.wipe-start"])
 	require.Equal(t, 1, begun["ncn.backup"])
 	require.Equal(t, 1, begun["ncn.restore"])
-	for _, name := range []string{"ncn.inspect", "ncn.disks", "ncn.wipe-look", "ncn.sums", "ncn.validate"} {
+	for _, name := range []string{"ncn.inspect", "ncn.disks", "ncn.wipe-status", "ncn.checksums", "ncn.validate"} {
 		require.NotZero(t, begun[name], name)
 	}
 	return archive
@@ -459,7 +459,7 @@ func TestFaultsFromOutside(t *testing.T) {
 	for _, fault := range []string{
 		`{"op":"power.set","host":"ncn-w002","kind":"late","duration":"100ms"}`,
 		`{"op":"bss.patch","host":"ncn-w002","kind":"lose"}`,
-		`{"op":"exec","name":"ncn.wipe-look","after":1,"kind":"fail","error":"unavailable"}`,
+		`{"op":"exec","name":"ncn.wipe-status","after":1,"kind":"fail","error":"unavailable"}`,
 		`{"op":"exec","name":"ncn.restore","kind":"lose"}`,
 		`{"op":"bss.history","kind":"slow","duration":"30ms"}`,
 		`{"op":"kube.evict","name":"services/cray-bos-etcd-1","kind":"lose"}`,
@@ -652,7 +652,7 @@ func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 	}
 	lines = append(lines, "digest "+hex.EncodeToString(digest[:])) // the last line, as ncn.Wipe writes it
 	require.Equal(t, "started\n", run("ncn.wipe-start", strings.Join(lines, "\n")+"\n", plan.ID, "1"))
-	require.Eventually(t, func() bool { return strings.Contains(run("ncn.wipe-look", "", plan.ID), "\ndone\n") }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return strings.Contains(run("ncn.wipe-status", "", plan.ID), "\ndone\n") }, time.Minute, 10*time.Millisecond)
 
 	found := fetchViolations(t, s)
 	require.Len(t, found, 3, "also I15 and I16")

@@ -66,12 +66,12 @@ func TestReadersAgree(t *testing.T) {
 	}{
 		{"ncn.inspect", nil},
 		{"ncn.disks", nil},
-		{"ncn.sums", withCountPrefix("root/.ssh/id_rsa", "no/such/file", "root/.ssh/with space", "root/.ssh/$(reboot)", "root/.ssh/link", "root/.ssh")},
-		{"ncn.sums", withCountPrefix()},
+		{"ncn.checksums", withCountPrefix("root/.ssh/id_rsa", "no/such/file", "root/.ssh/with space", "root/.ssh/$(reboot)", "root/.ssh/link", "root/.ssh")},
+		{"ncn.checksums", withCountPrefix()},
 		{"ncn.backup", withCountPrefix("root/.ssh", "etc/absent", "etc/cray/xname", "root/empty")},
 		{"ncn.backup", withCountPrefix("root/.ssh/link", "root/.ssh/with space")},
 		{"ncn.backup", withCountPrefix("etc/absent; rm -rf /", "-rf", "--to-command=reboot")},
-		{"ncn.wipe-look", []string{"run-1"}},
+		{"ncn.wipe-status", []string{"run-1"}},
 	}
 	for _, tt := range tests {
 		for _, node := range []string{"ncn-w001", "ncn-s001"} {
@@ -198,7 +198,7 @@ func (w wipeFixture) waitForWipeStatus(t *testing.T) string {
 	last := ""
 	var wrong []string
 	require.Eventually(t, func() bool {
-		a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-look", "", "run-1")
+		a := runNamedCommand(t, w.exec, w.node, "ncn.wipe-status", "", "run-1")
 		last = a.Stdout
 		ended, alive := regexp.MustCompile(`(?m)^(refused|failed|done)`).MatchString(last), strings.Contains(last, "alive\n")
 		if a.Kind != "" || strings.Contains(last, "pid ") && !ended && !alive {
@@ -393,7 +393,7 @@ func TestStorageScripts(t *testing.T) {
 	require.Equal(t, before, m.ProbeSignature("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
 		out, err := l.world.Exec().Run(t.Context(), l.lookupNode(t, m.Name()), lifecycle.Command{
-			Name: "ncn.offers", Script: ncn.Scripts()["ncn.offers"], Args: []string{what}, HostKeys: []string{m.AuthorizedKey()},
+			Name: "ncn.has-resource", Script: ncn.Scripts()["ncn.has-resource"], Args: []string{what}, HostKeys: []string{m.AuthorizedKey()},
 		})
 		require.NoError(t, err)
 		require.Equal(t, "yes\n", string(out.Stdout), what)

@@ -75,7 +75,7 @@ func TestDocsAgree(t *testing.T) {
 		require.Empty(t, cmp.Diff(native, l.runNCNScript(t, l.exec, "ncn-w002", name, stdin, args...)))
 		return native
 	}
-	look := func() string { return both("ncn.docs-look", nil, "docs-csm", nevra).Stdout }
+	look := func() string { return both("ncn.docs-status", nil, "docs-csm", nevra).Stdout }
 	require.Equal(t, "absent\n", look())
 	require.Equal(t, 65, both("ncn.docs", rpm[:len(rpm)-1], "docs-csm", nevra, sum).Status, "cut on the way")
 	other := []byte("no package")
@@ -87,7 +87,7 @@ func TestDocsAgree(t *testing.T) {
 	}
 	require.Equal(t, "installed\n", both("ncn.docs", rpm, "docs-csm", nevra, sum).Stdout)
 	require.Equal(t, "installed\n", look())
-	require.Equal(t, "absent\n", both("ncn.docs-look", nil, "docs-csm", "docs-csm-1.5.13-1.noarch").Stdout)
+	require.Equal(t, "absent\n", both("ncn.docs-status", nil, "docs-csm", "docs-csm-1.5.13-1.noarch").Stdout)
 	require.Equal(t, 65, both("ncn.docs", rpm, "docs-csm", "docs-csm-1.5.13-1.noarch", sum).Status, "another version than it was said to be")
 	for _, file := range l.world.Machine("ncn-w002").Files("/run/lifecycle/docs") {
 		require.Equal(t, "/run/lifecycle/docs", file, "nothing is left behind")

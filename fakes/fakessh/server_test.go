@@ -233,12 +233,12 @@ func TestTheWireSeesAConstantSetOfTexts(t *testing.T) {
 	}
 	before := l.world.Machine("ncn-w001").Files("/")
 	for _, arg := range []string{"; rm -rf /", "$(rm -rf /)", "`rm -rf /`", `"; rm -rf / #`, `'; rm -rf / #`, "-oProxyCommand=x", "*", "~", "日本語\u202e", strings.Repeat("a", 300), "a b\tc", `\`, "$IFS", ""} {
-		for _, name := range []string{"ncn.sums", "ncn.backup"} {
+		for _, name := range []string{"ncn.checksums", "ncn.backup"} {
 			a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), name, "", withCountPrefix(arg+"x")...)
 			require.Empty(t, a.Kind, a.Stderr)
-			require.Contains(t, a.Stdout+a.Stderr, map[string]string{"ncn.sums": "absent - ", "ncn.backup": "absent "}[name]+arg+"x\n")
+			require.Contains(t, a.Stdout+a.Stderr, map[string]string{"ncn.checksums": "absent - ", "ncn.backup": "absent "}[name]+arg+"x\n")
 		}
-		require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.wipe-look", "", arg+"x").Kind)
+		require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.wipe-status", "", arg+"x").Kind)
 	}
 	require.Equal(t, before, l.world.Machine("ncn-w001").Files("/"))
 	for _, e := range l.recordedEvents() {

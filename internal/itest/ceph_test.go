@@ -263,7 +263,7 @@ func (n cephNodes) Run(ctx context.Context, node lifecycle.Node, c lifecycle.Com
 	switch c.Name {
 	case "ncn.ceph-service":
 		n.l.stopDaemons(int(node.Name[len(node.Name)-1] - '0'))
-	case "ncn.ceph-look", "ncn.ceph-noout", "ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-return":
+	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-return":
 		out, err = n.l.Run(ctx, node, c)
 	}
 	if c.Name == "ncn.ceph-return" && err == nil { // what the orchestrator would do on the node

@@ -270,7 +270,7 @@ func damageTree(t *testing.T, tr tree) {
 	require.NoError(t, os.Chmod(tr.dir, 0o711))
 }
 
-// requireSums compares what ncn.sums says of everything in a manifest with what the kernel says, and the sums of files with
+// requireSums compares what ncn.checksums says of everything in a manifest with what the kernel says, and the sums of files with
 // those of the manifest: those named may, and must, differ.
 func requireSums(t *testing.T, r *sshrun.Runner, s *sshd, m backup.Manifest, differ map[string]bool) {
 	t.Helper()
@@ -278,7 +278,7 @@ func requireSums(t *testing.T, r *sshrun.Runner, s *sshd, m backup.Manifest, dif
 	for _, e := range m.Entries {
 		paths = append(paths, e.Path)
 	}
-	got := strings.Split(strings.TrimSuffix(string(mustRun(t, r, s, scriptCommand(t, "ncn.sums", prefixWithCount(paths...)...)).Stdout), "\n"), "\n")
+	got := strings.Split(strings.TrimSuffix(string(mustRun(t, r, s, scriptCommand(t, "ncn.checksums", prefixWithCount(paths...)...)).Stdout), "\n"), "\n")
 	require.Len(t, got, len(paths))
 	for i, e := range m.Entries {
 		what, rest, _ := strings.Cut(got[i], " ")
@@ -359,7 +359,7 @@ func (w *wipeDriver) startWipe(t *testing.T, epoch string) string {
 
 func (w *wipeDriver) readStatus(t *testing.T) string {
 	t.Helper()
-	return string(mustRun(t, w.r, w.s, scriptCommand(t, "ncn.wipe-look", w.run)).Stdout)
+	return string(mustRun(t, w.r, w.s, scriptCommand(t, "ncn.wipe-status", w.run)).Stdout)
 }
 
 // requireRefused waits until the process on the node has ended, and requires that it refused this machine's xname.

@@ -194,7 +194,7 @@ func (l *lab) cutWhileErasing() {
 	var cut atomic.Bool
 	unanswered := make(chan struct{}, 99)
 	l.OnCall(func(c fakes.Call) error {
-		if c.Name == "ncn.wipe-look" && cut.Load() {
+		if c.Name == "ncn.wipe-status" && cut.Load() {
 			unanswered <- struct{}{}
 		}
 		return nil

@@ -20,7 +20,7 @@ type Client struct {
 	AcceptsWarnings bool
 }
 
-const statusScript = "ncn.ceph-look"
+const statusScript = "ncn.ceph-status"
 
 func (c Client) runOnPeer(ctx context.Context, host, script string, args ...string) (string, error) {
 	nodes, err := c.Inventory.Nodes(ctx)

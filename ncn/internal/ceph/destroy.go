@@ -112,7 +112,7 @@ func (d Destroyer) PurgeStep() lifecycle.Step {
 // RemoveOSDFilesStep removes the restored files of the destroyed OSDs. It is a separate step, because Ceph later creates new OSDs with the same IDs, whose files are in the same place.
 func (d Destroyer) RemoveOSDFilesStep() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "osds-forget", Effect: lifecycle.Idempotent, Summary: "remove the restored files of " + d.Host.Destroyed.String(),
+		ID: "osds-remove-files", Effect: lifecycle.Idempotent, Summary: "remove the restored files of " + d.Host.Destroyed.String(),
 		Help: "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
 		Done: func(ctx context.Context) (bool, error) { // only a plan that finishes another one can find new OSDs
 			status, err := d.Host.Client.HostStatus(ctx, d.Host.Machine.Node.Name)
@@ -120,7 +120,7 @@ func (d Destroyer) RemoveOSDFilesStep() lifecycle.Step {
 		},
 		Precondition: d.Host.Machine.CheckIdentity,
 		Do: func(ctx context.Context) error {
-			return d.Host.Machine.RunScript(ctx, "ncn.osds-forget", append([]string{d.Host.Destroyed.FSID}, formatIDs(d.Host.Destroyed.All)...)...)
+			return d.Host.Machine.RunScript(ctx, "ncn.osds-remove-files", append([]string{d.Host.Destroyed.FSID}, formatIDs(d.Host.Destroyed.All)...)...)
 		},
 	}
 }

@@ -14,7 +14,7 @@ type HostStatus struct {
 	Summary  string // one line for people
 }
 
-// parseHostStatus reads the output of the script ceph-look.sh. Missing lines count as false.
+// parseHostStatus reads the output of the script ceph-status.sh. Missing lines count as false.
 func parseHostStatus(out string) HostStatus {
 	hasLine := func(word string) bool { return strings.Contains(out, "\n"+word+"\n") }
 	health, rest, _ := strings.Cut(out, "\nosds")

@@ -326,7 +326,7 @@ func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, err
 
 func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error) {
 	m := w.Machine
-	out, err := m.Run(ctx, machine.Command("ncn.wipe-look", token))
+	out, err := m.Run(ctx, machine.Command("ncn.wipe-status", token))
 	if err != nil {
 		return wipeStatus{}, step.AsTemporary(err)
 	}

@@ -79,7 +79,7 @@ func (i Installer) Steps() []lifecycle.Step {
 }
 
 func (i Installer) isInstalled(ctx context.Context) (bool, error) {
-	out, err := i.Machine.Run(ctx, machine.Command("ncn.docs-look", i.File.Name, i.File.NEVRA))
+	out, err := i.Machine.Run(ctx, machine.Command("ncn.docs-status", i.File.Name, i.File.NEVRA))
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "installed", err
 }
 

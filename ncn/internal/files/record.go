@@ -183,7 +183,7 @@ func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
 // that the backup lacks or has with other content.
 func (f Backup) listUnsaved(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
 	var out strings.Builder // the output can exceed the limit of Result
-	cmd := machine.Command("ncn.changed", machine.PrefixWithCount(roots)...)
+	cmd := machine.Command("ncn.changed-files", machine.PrefixWithCount(roots)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
 		return nil, err

@@ -255,7 +255,7 @@ func (f Backup) checkStillBlank(ctx context.Context) error {
 	return err
 }
 
-// fileStat is the output of sums.sh for a path.
+// fileStat is the output of checksums.sh for a path.
 type fileStat struct {
 	modeAndOwner string // mode and owner
 	sum          string // of the content, or of the target of a symbolic link
@@ -277,7 +277,7 @@ func manifestPaths(m backup.Manifest) []string {
 // statPaths reads the state of these paths on the node. Missing paths are left out.
 func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileStat, error) {
 	var out bytes.Buffer // the output can exceed the limit of Result
-	cmd := machine.Command("ncn.sums", machine.PrefixWithCount(paths)...)
+	cmd := machine.Command("ncn.checksums", machine.PrefixWithCount(paths)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
 		return nil, err
@@ -304,7 +304,7 @@ func firstMismatch(m backup.Manifest, now map[string]fileStat) string {
 	return ""
 }
 
-// expectedStats returns what sums.sh prints for the restored entries of a manifest.
+// expectedStats returns what checksums.sh prints for the restored entries of a manifest.
 func expectedStats(m backup.Manifest) map[string]fileStat {
 	should := map[string]fileStat{}
 	for _, e := range m.Entries {

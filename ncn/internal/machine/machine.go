@@ -62,16 +62,16 @@ func (m Machine) RunScript(ctx context.Context, script string, args ...string) e
 	return err
 }
 
-// The files and services of offers.sh that other nodes need.
+// The files and services of has-resource.sh that other nodes need.
 const (
 	AdminConf  = "admin.conf"
 	CephConf   = "ceph.conf"
 	S3Balancer = "s3-balancer" // haproxy and keepalived, which hold the S3 address
 )
 
-// HasResource reports whether the node has one of the files and services of offers.sh.
+// HasResource reports whether the node has one of the files and services of has-resource.sh.
 func (m Machine) HasResource(ctx context.Context, what string) (bool, error) {
-	out, err := m.Run(ctx, Command("ncn.offers", what))
+	out, err := m.Run(ctx, Command("ncn.has-resource", what))
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "yes", err
 }
 

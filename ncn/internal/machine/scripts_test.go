@@ -139,7 +139,7 @@ func TestChangedScript(t *testing.T) {
 	require.NoError(t, os.Chtimes(root+"/root/.ssh/copied", time.Time{}, time.Unix(7, 0)))
 	list := func(firstBootEnded time.Time) string {
 		require.NoError(t, os.Chtimes(root+"/etc/cloud/cloud-init.disabled", time.Time{}, firstBootEnded))
-		return runScriptUnderRoot(t, root, "ncn.changed", "2\n"+root[1:]+"/root/.ssh\n"+root[1:]+"/absent\n")
+		return runScriptUnderRoot(t, root, "ncn.changed-files", "2\n"+root[1:]+"/root/.ssh\n"+root[1:]+"/absent\n")
 	}
 	require.Equal(t, root+"/root/.ssh/copied\n", list(time.Now().Add(-time.Hour)))
 	require.Empty(t, list(time.Now().Add(time.Hour)))
