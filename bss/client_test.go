@@ -174,9 +174,9 @@ func TestClientKinds(t *testing.T) {
 		{"bad request", body(400, pj, `{"detail":"Bad Request: unexpected EOF"}`), put, lifecycle.Invalid, "unexpected EOF"},
 		{"exists", body(400, pj, `{"detail":"Bad Request: Already exists: x"}`), put, lifecycle.Conflict, "Already exists"},
 		{"broken", body(500, pj, `{"detail":"store"}`), patch, lifecycle.Unavailable, "store"},
-		{"a gateway", body(504, "text/plain", "upstream request timeout"), patch, lifecycle.Unknown, "look"},
+		{"a gateway", body(504, "text/plain", "upstream request timeout"), patch, lifecycle.Unknown, "took effect"},
 		{"absent", body(404, pj, `{"detail":"Key /params/x does not exist"}`), patch, lifecycle.NotFound, ""},
-		{"too large", body(200, js, "["+strings.Repeat(" ", 9<<20)+"]"), get, lifecycle.Invalid, "larger"},
+		{"too large", body(200, js, "["+strings.Repeat(" ", 9<<20)+"]"), get, lifecycle.Invalid, "size limit"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
