@@ -227,7 +227,7 @@ func FuzzArchive(f *testing.F) {
 	}
 	f.Add(compressZstd(f, buildTar(f, home...)))
 	f.Add([]byte(nil))
-	limits := backup.WithLimits(backup.Limits{Entries: 100, Bytes: 1 << 20})
+	limits := backup.WithLimits(backup.Limits{MaxEntries: 100, MaxBytes: 1 << 20})
 	f.Fuzz(func(t *testing.T, packed []byte) {
 		dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(1<<20))
 		require.NoError(t, err)

@@ -141,7 +141,7 @@ func marshalManifest(t testing.TB, m backup.Manifest) []byte {
 }
 
 func TestMemoryConformance(t *testing.T) {
-	backuptest.Run(t.Context(), t, newMemoryStore(), backuptest.Config{Large: 1 << 20})
+	backuptest.Run(t.Context(), t, newMemoryStore(), backuptest.Config{LargeObjectBytes: 1 << 20})
 }
 
 func TestPrefix(t *testing.T) {
@@ -164,7 +164,7 @@ func TestPrefix(t *testing.T) {
 func TestCreate(t *testing.T) {
 	data := buildTar(t, home...)
 	store := newMemoryStore()
-	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data, "root/.ssh/config"), backup.Require("root/.ssh"))
+	m, err := backup.Create(t.Context(), store, prefix, info, newWriteFunc(data, "root/.ssh/config"), backup.RequirePaths("root/.ssh"))
 	require.NoError(t, err)
 	packed := store.objects[store.archiveKey(prefix)]
 	want := backup.Manifest{
@@ -272,20 +272,20 @@ func TestCreateRefuses(t *testing.T) {
 			text: "nothing was backed up: the archive contains no file: check the paths, or use backup.AllowEmpty; missing: etc/a, etc/b",
 		},
 		"a required path is absent": {
-			write: newWriteFunc(data, "root/.ssh/config", "etc/ceph"), opts: []backup.Option{backup.Require("var/lib/ceph", "etc/ceph")},
+			write: newWriteFunc(data, "root/.ssh/config", "etc/ceph"), opts: []backup.Option{backup.RequirePaths("var/lib/ceph", "etc/ceph")},
 			kind: lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
 		},
 		"a required path is absent, with a slash": {
-			write: newWriteFunc(data, "/etc/ceph/"), opts: []backup.Option{backup.Require("etc/ceph")},
+			write: newWriteFunc(data, "/etc/ceph/"), opts: []backup.Option{backup.RequirePaths("etc/ceph")},
 			kind: lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
 		},
 		"a required path with a slash is absent": {
-			write: newWriteFunc(data, "etc/ceph"), opts: []backup.Option{backup.Require("/etc/ceph")},
+			write: newWriteFunc(data, "etc/ceph"), opts: []backup.Option{backup.RequirePaths("/etc/ceph")},
 			kind: lifecycle.Precondition, text: `the required path "etc/ceph" does not exist on the node`,
 		},
 		"a required directory has only directories, as after a lost mount": {
 			write: newWriteFunc(buildTar(t, fileEntry("var/lib/ceph/keyring", "k"), dirEntry("etc/ceph/"), dirEntry("etc/ceph/lost+found/"))),
-			opts:  []backup.Option{backup.Require("var/lib/ceph", "etc/ceph")},
+			opts:  []backup.Option{backup.RequirePaths("var/lib/ceph", "etc/ceph")},
 			kind:  lifecycle.Precondition, text: `the required directory "etc/ceph" has no files: find out whether it is mounted`,
 		},
 		"no bytes at all": {write: newWriteFunc(nil), kind: lifecycle.Precondition, text: "truncated"},
@@ -330,11 +330,11 @@ func TestCreateRefuses(t *testing.T) {
 			kind: lifecycle.Precondition, text: "absolute path",
 		},
 		"too many entries": {
-			write: newWriteFunc(data), opts: []backup.Option{backup.WithLimits(backup.Limits{Entries: 4})},
+			write: newWriteFunc(data), opts: []backup.Option{backup.WithLimits(backup.Limits{MaxEntries: 4})},
 			kind: lifecycle.Precondition, text: "more than 4 entries",
 		},
 		"too many bytes": {
-			write: newWriteFunc(data), opts: []backup.Option{backup.WithLimits(backup.Limits{Bytes: 1000})},
+			write: newWriteFunc(data), opts: []backup.Option{backup.WithLimits(backup.Limits{MaxBytes: 1000})},
 			kind: lifecycle.Precondition, text: "larger than the permitted 1000 bytes",
 		},
 		"no writer": {kind: lifecycle.Invalid, text: "write is nil"},

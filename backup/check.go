@@ -30,7 +30,7 @@ const (
 // Check reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its entries. Check returns a Precondition error for everything that is harmful or ambiguous when the tar is unpacked:
 //
 //   - absolute paths, "..", duplicates, and entries beneath a link or a file
-//   - links that lead out of the archive (but see [LinksTo])
+//   - links that lead out of the archive (but see [AllowLinksTo])
 //   - devices, FIFOs, sparse files and file capabilities
 //   - set-user-ID and set-group-ID files (but see [AllowSetID])
 //   - names that are not UTF-8, contain control characters or are too long for Linux
@@ -81,7 +81,7 @@ func newTarValidator(o options, out io.Writer) *tarValidator {
 // expectManifest makes the validator refuse everything that differs from the manifest. The manifest of a sealed backup lists entries only after the backup was decrypted.
 func (j *tarValidator) expectManifest(m Manifest) *tarValidator {
 	j.wantEntries, j.compareEntries = m.Entries, m.Sealed == nil || len(m.Entries) > 0
-	j.limits.Bytes = m.Bytes
+	j.limits.MaxBytes = m.Bytes
 	if m.SHA256 != "" {
 		j.tarHash = sha256.New()
 	}
@@ -89,7 +89,7 @@ func (j *tarValidator) expectManifest(m Manifest) *tarValidator {
 }
 
 func (j *tarValidator) validateTar(r io.Reader) error {
-	in := &limitedReader{r: r, limit: j.limits.Bytes, hash: j.tarHash}
+	in := &limitedReader{r: r, limit: j.limits.MaxBytes, hash: j.tarHash}
 	tr := tar.NewReader(in)
 	var end int64 // offset at which the previous entry ends
 	for {
@@ -235,8 +235,8 @@ func (j *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
 	if err != nil {
 		return Entry{}, err
 	}
-	if len(j.entries) == j.limits.Entries {
-		return Entry{}, preconditionErrorf("there are more than %d entries; backup.WithLimits allows more", j.limits.Entries)
+	if len(j.entries) == j.limits.MaxEntries {
+		return Entry{}, preconditionErrorf("there are more than %d entries; backup.WithLimits allows more", j.limits.MaxEntries)
 	}
 	if err := j.addToIndex(e); err != nil {
 		return Entry{}, err
@@ -332,8 +332,8 @@ func (j *tarValidator) cleanName(name string) (string, error) {
 			return "", preconditionErrorf("%.100q leads out of the archive", name)
 		case len(part) > maxNameLen:
 			return "", preconditionErrorf("%.100q holds a name longer than %d bytes", name, maxNameLen)
-		case depth > j.limits.Depth:
-			return "", preconditionErrorf("%.100q is more than %d directories deep; backup.WithLimits allows more", name, j.limits.Depth)
+		case depth > j.limits.MaxDepth:
+			return "", preconditionErrorf("%.100q is more than %d directories deep; backup.WithLimits allows more", name, j.limits.MaxDepth)
 		}
 	}
 	return path.Clean(name), nil
@@ -434,7 +434,7 @@ func (j *tarValidator) runFinalChecks() error {
 		}
 		if !inside && !j.isLinkTargetAllowed(e) {
 			return preconditionErrorf("%q is a symbolic link to %.200q, which is not in the archive; "+
-				"if this is intended, allow it with backup.LinksTo", e.Path, e.Link)
+				"if this is intended, allow it with backup.AllowLinksTo", e.Path, e.Link)
 		}
 	}
 	return nil
@@ -486,7 +486,7 @@ func splitSymlinkTarget(e Entry) (from string, names []string) {
 	return path.Dir(e.Path), strings.Split(e.Link, "/")
 }
 
-// isLinkTargetAllowed reports whether LinksTo permits the link's target. The target is compared as text, because files outside the archive
+// isLinkTargetAllowed reports whether AllowLinksTo permits the link's target. The target is compared as text, because files outside the archive
 // are unknown: a target with ".." after another name is not allowed.
 func (j *tarValidator) isLinkTargetAllowed(e Entry) bool {
 	target := e.Link

@@ -207,9 +207,9 @@ func TestCheckAccepts(t *testing.T) {
 		"symlink to the root":         {items: []tarEntry{fileEntry("a/f", "x"), symlinkEntry("a/l", "..")}, want: []string{"a/f", "a/l"}},
 		"absolute, to what is there":  {items: []tarEntry{symlinkEntry("a/l", "/a/f"), fileEntry("a/f", "x")}, want: []string{"a/l", "a/f"}},
 		"through an absolute one":     {items: []tarEntry{dirEntry("v1/d"), symlinkEntry("now", "/v1"), symlinkEntry("a/l", "../now/d")}, want: []string{"v1/d", "now", "a/l"}},
-		"symlink beyond, allowed":     {items: []tarEntry{symlinkEntry("ceph/block", "/dev/ceph-1/osd")}, opts: []backup.Option{backup.LinksTo("/dev/")}, want: []string{"ceph/block"}},
-		"relative beyond, allowed":    {items: []tarEntry{symlinkEntry("ceph/block", "../dev/x")}, opts: []backup.Option{backup.LinksTo("/dev")}, want: []string{"ceph/block"}},
-		"everything beyond, allowed":  {items: []tarEntry{symlinkEntry("l", "/etc/x")}, opts: []backup.Option{backup.LinksTo("/")}, want: []string{"l"}},
+		"symlink beyond, allowed":     {items: []tarEntry{symlinkEntry("ceph/block", "/dev/ceph-1/osd")}, opts: []backup.Option{backup.AllowLinksTo("/dev/")}, want: []string{"ceph/block"}},
+		"relative beyond, allowed":    {items: []tarEntry{symlinkEntry("ceph/block", "../dev/x")}, opts: []backup.Option{backup.AllowLinksTo("/dev")}, want: []string{"ceph/block"}},
+		"everything beyond, allowed":  {items: []tarEntry{symlinkEntry("l", "/etc/x")}, opts: []backup.Option{backup.AllowLinksTo("/")}, want: []string{"l"}},
 		"long names":                  {items: []tarEntry{fileEntry(strings.Repeat("n/", 200)+"f", "x")}, want: []string{strings.Repeat("n/", 200) + "f"}},
 	}
 	for name, tt := range tests {
@@ -227,7 +227,7 @@ func TestCheckAccepts(t *testing.T) {
 }
 
 func TestLinksToIsNotCheated(t *testing.T) {
-	allow := backup.LinksTo("/dev", "/srv")
+	allow := backup.AllowLinksTo("/dev", "/srv")
 	for _, items := range [][]tarEntry{
 		{symlinkEntry("l", "/dev/../etc/shadow")},
 		{symlinkEntry("l", "/device")},
@@ -243,15 +243,15 @@ func TestLinksToIsNotCheated(t *testing.T) {
 
 func TestCheckLimits(t *testing.T) {
 	data := buildTar(t, fileEntry("a", "x"), fileEntry("b", "x"))
-	_, err := backup.Check(t.Context(), bytes.NewReader(data), backup.WithLimits(backup.Limits{Entries: 2, Bytes: int64(len(data))}))
+	_, err := backup.Check(t.Context(), bytes.NewReader(data), backup.WithLimits(backup.Limits{MaxEntries: 2, MaxBytes: int64(len(data))}))
 	require.NoError(t, err)
-	for _, l := range []backup.Limits{{Entries: 1}, {Bytes: int64(len(data)) - 1}} {
+	for _, l := range []backup.Limits{{MaxEntries: 1}, {MaxBytes: int64(len(data)) - 1}} {
 		_, err = backup.Check(t.Context(), bytes.NewReader(data), backup.WithLimits(l))
 		requireKind(t, lifecycle.Precondition, err)
 	}
 	deep := buildTar(t, fileEntry("a/b/c", "x"))
 	for depth, ok := range map[int]bool{2: false, 3: true} {
-		_, err = backup.Check(t.Context(), bytes.NewReader(deep), backup.WithLimits(backup.Limits{Depth: depth}))
+		_, err = backup.Check(t.Context(), bytes.NewReader(deep), backup.WithLimits(backup.Limits{MaxDepth: depth}))
 		require.Equal(t, ok, err == nil, "%v", err)
 	}
 	_, err = backup.Check(t.Context(), nil)
@@ -386,7 +386,7 @@ func FuzzCheck(f *testing.F) {
 	}
 	f.Add(buildTarWithPAXRecord(f, "mtime", "-1.5", fileEntry("f", "x")))
 	f.Add(buildTarWithPAXRecord(f, "size", "1", fileEntry("f", "xx")))
-	limits := backup.WithLimits(backup.Limits{Entries: 100, Bytes: 1 << 20})
+	limits := backup.WithLimits(backup.Limits{MaxEntries: 100, MaxBytes: 1 << 20})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		want, err := backup.Check(t.Context(), bytes.NewReader(data), limits)
 		if err != nil {

@@ -38,7 +38,7 @@ type Info struct {
 //
 // After an error there is no backup. Errors:
 //
-//   - Precondition: there are no files (but see [AllowEmpty]), a path of [Require] is missing or has no files, or the archive is refused.
+//   - Precondition: there are no files (but see [AllowEmpty]), a path of [RequirePaths] is missing or has no files, or the archive is refused.
 //   - Conflict: prefix holds another backup, or an unencrypted backup although store encrypts.
 //   - Invalid: bad arguments.
 //   - The errors of write and of the store.
@@ -235,8 +235,8 @@ func validateAndCompress(plain io.Reader, j *tarValidator, packed *countingWrite
 	if err := errors.Join(enc.Close(), out.Close()); err != nil {
 		return err
 	}
-	if exceedsCompressionRatio(j.tarBytes, packed.n, j.limits.Ratio) {
-		return newCompressionRatioError(j.limits.Ratio)
+	if exceedsCompressionRatio(j.tarBytes, packed.n, j.limits.MaxRatio) {
+		return newCompressionRatioError(j.limits.MaxRatio)
 	}
 	return nil
 }
@@ -248,7 +248,7 @@ func writeManifest(ctx context.Context, store Store, prefix string, at parsedPre
 	if err != nil {
 		return Manifest{}, err
 	}
-	if m, err = decodeManifest(data, o.limits.Entries); err != nil {
+	if m, err = decodeManifest(data, o.limits.MaxEntries); err != nil {
 		return Manifest{}, preconditionErrorf("the new manifest cannot be decoded: %w", err)
 	}
 	err = store.Put(ctx, prefix+manifestName, bytes.NewReader(data))

@@ -22,11 +22,11 @@
 //		return untarOnNode(ctx, tar)
 //	})
 //
-// [Extract] unpacks a backup into a directory for inspection, and [Changes] lists what a restore changed. [List] and [Latest]
+// [Extract] unpacks a backup into a directory for inspection, and [RestoreChanges] lists what a restore changed. [List] and [Latest]
 // find backups. [Remove] removes one backup, and [Retain] all that a policy does not keep, but never the last good one.
 //
 // [Check] checks the content of an archive when it is made and whenever it is read. Limits apply to its size, entries, depth and
-// compression ([WithLimits]). Devices, links that lead out of the archive ([LinksTo]) and set-ID files ([AllowSetID]) are
+// compression ([WithLimits]). Devices, links that lead out of the archive ([AllowLinksTo]) and set-ID files ([AllowSetID]) are
 // refused. Archives of any size need only some tens of MiB of memory.
 //
 // Archives contain secrets: keep the store private, or encrypt them with package agecrypt. Package dirstore stores backups in a

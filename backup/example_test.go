@@ -172,13 +172,13 @@ func ExampleRetain() {
 
 	_, err := backup.Retain(ctx, store, "ncn-w001", backup.RetentionPolicy{})
 	fmt.Println(err)
-	all, err := backup.Retain(ctx, store, "ncn-w001", backup.RetentionPolicy{Last: 2}, backup.DryRun())
+	all, err := backup.Retain(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2}, backup.DryRun())
 	for _, b := range all {
 		fmt.Println(b.Time.Format(time.DateOnly), b.Condition, b.Removed, b.Reason)
 	}
 	fmt.Println(err)
 	// Output:
-	// ncn-w001: the retention policy selects nothing: set Last, Within, DropDamaged or DropUnfinished
+	// ncn-w001: the retention policy selects nothing: set KeepLast, KeepWithin, DropDamaged or DropUnfinished
 	// 2026-03-06 good false newest good backup
 	// 2026-03-05 good false among the newest backups to keep
 	// 2026-03-04 good true newer good backups exist
@@ -186,7 +186,7 @@ func ExampleRetain() {
 }
 
 // Changes computes what a restore changed, from the hashes of the earlier files.
-func ExampleChanges() {
+func ExampleRestoreChanges() {
 	ctx := context.Background()
 	store, prefix, remove := exampleStore(ctx)
 	defer remove()
@@ -200,7 +200,7 @@ func ExampleChanges() {
 		return
 	}
 	before := map[string]string{"root/.ssh/authorized_keys": "another sum"} // asked of the node before the restore
-	for _, c := range backup.Changes(m, before) {
+	for _, c := range backup.RestoreChanges(m, before) {
 		fmt.Println(c.Path, c.Effect)
 	}
 	// Output: root/.ssh/authorized_keys replaced

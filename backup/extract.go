@@ -16,7 +16,7 @@ import (
 // Extract unpacks the backup under prefix into dir, for inspection, and returns the entries that it wrote. dir must be empty or
 // not exist. Extract never writes outside dir, even if others change dir at the same time. Owners, set-ID bits and permissions of
 // group and others are not restored, so that secrets stay private. Symbolic links that are absolute or leave the archive
-// ([LinksTo]) are left out.
+// ([AllowLinksTo]) are left out.
 //
 // Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and Unavailable when dir cannot be
 // written. After an error, dir may contain some of the files.

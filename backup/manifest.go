@@ -120,7 +120,7 @@ func loadManifest(ctx context.Context, store Store, prefix string, at parsedPref
 	if err != nil {
 		return Manifest{}, newStoreReadError(prefix+manifestName, err)
 	}
-	m, err := decodeManifest(data, o.limits.Entries)
+	m, err := decodeManifest(data, o.limits.MaxEntries)
 	if err != nil {
 		return Manifest{}, preconditionErrorf("the manifest %s cannot be used: %w; use another backup", prefix+manifestName, err)
 	}

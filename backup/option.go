@@ -24,10 +24,10 @@ type options struct {
 
 // Limits are the limits for an archive. A field that is 0 has its default.
 type Limits struct {
-	Entries int   // number of files, directories and links; default: 1,000,000
-	Bytes   int64 // size of the plain tar; default: 256 GiB
-	Ratio   int64 // bytes of plain tar per byte of archive, checked above 64 MiB; default: 1,000
-	Depth   int   // number of names in a path; default: 256
+	MaxEntries int   // number of files, directories and links; default: 1,000,000
+	MaxBytes   int64 // size of the plain tar; default: 256 GiB
+	MaxRatio   int64 // bytes of plain tar per byte of archive, checked above 64 MiB; default: 1,000
+	MaxDepth   int   // number of names in a path; default: 256
 }
 
 // minRatioCheckBytes is the size in bytes up to which the compression ratio is not checked.
@@ -43,15 +43,15 @@ func AllowEmpty() Option {
 	return func(o *options) { o.allowEmpty = true }
 }
 
-// AllowMissing lets [Create] store whatever exists. It implies [AllowEmpty], and overrides every [Require].
+// AllowMissing lets [Create] store whatever exists. It implies [AllowEmpty], and overrides every [RequirePaths].
 func AllowMissing() Option {
 	return func(o *options) { o.allowEmpty, o.allowMissing = true, true }
 }
 
-// Require makes [Create] fail when write reports one of these paths as absent, or it is a directory without files. A leading slash
+// RequirePaths makes [Create] fail when write reports one of these paths as absent, or it is a directory without files. A leading slash
 // is ignored. Other absent paths are listed in the manifest, and are no error. Paths that write does not back up are ignored, so
 // that one list can serve several kinds of nodes.
-func Require(paths ...string) Option {
+func RequirePaths(paths ...string) Option {
 	return func(o *options) {
 		for _, p := range paths {
 			o.required = append(o.required, toArchivePath(p))
@@ -62,9 +62,9 @@ func Require(paths ...string) Option {
 // toArchivePath returns the name of a node's path in an archive.
 func toArchivePath(p string) string { return path.Join(".", strings.TrimLeft(p, "/")) }
 
-// LinksTo accepts symbolic links that leave the archive, when they lead to one of these absolute directories or into
+// AllowLinksTo accepts symbolic links that leave the archive, when they lead to one of these absolute directories or into
 // it: the "block" of a Ceph OSD's directory is a link into /dev. [Extract] leaves such links out.
-func LinksTo(dirs ...string) Option {
+func AllowLinksTo(dirs ...string) Option {
 	return func(o *options) {
 		for _, dir := range dirs {
 			o.linksTo = append(o.linksTo, path.Clean(dir))
@@ -108,17 +108,17 @@ func newOptions(opts []Option) options {
 	if o.allowMissing {
 		o.required = nil
 	}
-	if o.limits.Entries == 0 {
-		o.limits.Entries = 1_000_000
+	if o.limits.MaxEntries == 0 {
+		o.limits.MaxEntries = 1_000_000
 	}
-	if o.limits.Bytes == 0 {
-		o.limits.Bytes = 256 << 30
+	if o.limits.MaxBytes == 0 {
+		o.limits.MaxBytes = 256 << 30
 	}
-	if o.limits.Ratio == 0 {
-		o.limits.Ratio = 1000
+	if o.limits.MaxRatio == 0 {
+		o.limits.MaxRatio = 1000
 	}
-	if o.limits.Depth == 0 {
-		o.limits.Depth = 256
+	if o.limits.MaxDepth == 0 {
+		o.limits.MaxDepth = 256
 	}
 	if o.now.IsZero() {
 		o.now = time.Now()

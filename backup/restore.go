@@ -17,7 +17,7 @@ import (
 // The reader returns io.EOF only if the whole archive is unchanged, and otherwise an error. A sink that returns nil before it has
 // read the whole archive is an error.
 //
-// The returned manifest lists the restored entries, in order. [Changes] returns what the restore changed on the node, given the
+// The returned manifest lists the restored entries, in order. [RestoreChanges] returns what the restore changed on the node, given the
 // hashes of the earlier files.
 //
 // Before sink is called, errors are those of Verify, and nothing was changed. Afterwards: Conflict when the archive changed in

@@ -183,7 +183,7 @@ func TestExtract(t *testing.T) {
 	suid := fileEntry("bin/su", "x")
 	suid.Mode = 0o4755
 	items := append([]tarEntry{suid, symlinkEntry("osd/block", "/dev/ceph/osd"), symlinkEntry("osd/same", "block"), symlinkEntry("osd/su", "/bin/su")}, home...)
-	dev := []backup.Option{backup.LinksTo("/dev"), backup.AllowSetID("bin")}
+	dev := []backup.Option{backup.AllowLinksTo("/dev"), backup.AllowSetID("bin")}
 	store := newMemoryStore()
 	mustCreate(t, store, buildTar(t, items...), dev...)
 	scratch := filepath.Join(t.TempDir(), "new")
@@ -214,7 +214,7 @@ func TestExtract(t *testing.T) {
 	require.ErrorContains(t, err, "not empty")
 	_, err = backup.Extract(t.Context(), store, prefix, t.TempDir(), dev[1])
 	requireKind(t, lifecycle.Precondition, err)
-	require.ErrorContains(t, err, "backup.LinksTo")
+	require.ErrorContains(t, err, "backup.AllowLinksTo")
 	_, err = backup.Extract(t.Context(), store, prefix, filepath.Join(scratch, "bin/su"), dev...)
 	requireKind(t, lifecycle.Unavailable, err)
 }

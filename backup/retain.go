@@ -15,11 +15,11 @@ import (
 // unfinishedAge is the age at which an archive without a manifest counts as unfinished. A younger archive may belong to a running backup.
 const unfinishedAge = 24 * time.Hour
 
-// RetentionPolicy selects the backups of a host that [Retain] keeps. A good backup is kept if any of Last, Within and Prefixes selects it. Without Last and Within, all good backups are kept. The zero RetentionPolicy is refused, because it selects nothing.
+// RetentionPolicy selects the backups of a host that [Retain] keeps. A good backup is kept if any of KeepLast, KeepWithin and Prefixes selects it. Without KeepLast and KeepWithin, all good backups are kept. The zero RetentionPolicy is refused, because it selects nothing.
 type RetentionPolicy struct {
-	Last     int           // number of newest good backups
-	Within   time.Duration // maximum age of good backups, relative to the newest good one
-	Prefixes []string      // always kept, for example because a running plan will restore them
+	KeepLast   int           // number of newest good backups
+	KeepWithin time.Duration // maximum age of good backups, relative to the newest good one
+	Prefixes   []string      // always kept, for example because a running plan will restore them
 
 	DropDamaged    bool // remove backups that differ from their manifest
 	DropUnfinished bool // remove archives without a manifest that are older than a day
@@ -83,11 +83,11 @@ func applyRetention(ctx context.Context, store Store, host string, keep Retentio
 }
 
 func (k RetentionPolicy) validate(host string) error {
-	if k.Last < 0 || k.Within < 0 {
-		return lifecycle.Invalid.Errorf("the retention policy has a negative Last or Within")
+	if k.KeepLast < 0 || k.KeepWithin < 0 {
+		return lifecycle.Invalid.Errorf("the retention policy has a negative KeepLast or KeepWithin")
 	}
-	if k.Last == 0 && k.Within == 0 && !k.DropDamaged && !k.DropUnfinished {
-		return lifecycle.Invalid.Errorf("the retention policy selects nothing: set Last, Within, DropDamaged or DropUnfinished")
+	if k.KeepLast == 0 && k.KeepWithin == 0 && !k.DropDamaged && !k.DropUnfinished {
+		return lifecycle.Invalid.Errorf("the retention policy selects nothing: set KeepLast, KeepWithin, DropDamaged or DropUnfinished")
 	}
 	for _, prefix := range k.Prefixes {
 		at, err := parsePrefix(prefix)
@@ -230,11 +230,11 @@ func (k RetentionPolicy) shouldRemove(f storedBackup, good int, age time.Duratio
 		return false, "the time is in the future, because a clock is or was wrong: remove the backup by hand"
 	case good == 1:
 		return false, "newest good backup"
-	case k.Last == 0 && k.Within == 0:
+	case k.KeepLast == 0 && k.KeepWithin == 0:
 		return false, "the retention policy has no limit on number or age"
-	case good <= k.Last:
+	case good <= k.KeepLast:
 		return false, "among the newest backups to keep"
-	case k.Within > 0 && age <= k.Within:
+	case k.KeepWithin > 0 && age <= k.KeepWithin:
 		return false, "within the retention period"
 	}
 	return true, "newer good backups exist"

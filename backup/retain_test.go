@@ -39,7 +39,7 @@ func newRetentionFixture(t testing.TB, letters string) *retentionFixture {
 		s.made = append(s.made, p)
 		items, opts := home, []backup.Option(nil)
 		if letter == 'x' {
-			items, opts = []tarEntry{fileEntry("f", "x"), symlinkEntry("l", "/dev/x")}, []backup.Option{backup.LinksTo("/dev")}
+			items, opts = []tarEntry{fileEntry("f", "x"), symlinkEntry("l", "/dev/x")}, []backup.Option{backup.AllowLinksTo("/dev")}
 		}
 		m, err := backup.Create(t.Context(), s, p, backup.Info{Host: info.Host, Run: run}, newWriteFunc(buildTar(t, items...)), opts...)
 		require.NoError(t, err)
@@ -99,23 +99,23 @@ func TestRetain(t *testing.T) {
 		keep  backup.RetentionPolicy
 		want  string
 	}{
-		"the last":                          {"ggggg", backup.RetentionPolicy{Last: 2}, "ggGGG"},
-		"more than there are":               {"gg", backup.RetentionPolicy{Last: 9}, "gg"},
-		"within":                            {"ggggg", backup.RetentionPolicy{Within: 2 * day}, "gggGG"},
-		"within or the last":                {"ggggg", backup.RetentionPolicy{Within: day, Last: 3}, "gggGG"},
-		"the newest good one always stays":  {"ddgg", backup.RetentionPolicy{Within: time.Hour}, "ddgG"},
-		"also when it is the only one":      {"g", backup.RetentionPolicy{Within: time.Nanosecond}, "g"},
-		"damaged ones do not count":         {"dgdgg", backup.RetentionPolicy{Last: 2}, "dgdgG"},
-		"damaged ones on request":           {"dgdgl", backup.RetentionPolicy{Last: 2, DropDamaged: true}, "DgDgD"},
+		"the last":                          {"ggggg", backup.RetentionPolicy{KeepLast: 2}, "ggGGG"},
+		"more than there are":               {"gg", backup.RetentionPolicy{KeepLast: 9}, "gg"},
+		"within":                            {"ggggg", backup.RetentionPolicy{KeepWithin: 2 * day}, "gggGG"},
+		"within or the last":                {"ggggg", backup.RetentionPolicy{KeepWithin: day, KeepLast: 3}, "gggGG"},
+		"the newest good one always stays":  {"ddgg", backup.RetentionPolicy{KeepWithin: time.Hour}, "ddgG"},
+		"also when it is the only one":      {"g", backup.RetentionPolicy{KeepWithin: time.Nanosecond}, "g"},
+		"damaged ones do not count":         {"dgdgg", backup.RetentionPolicy{KeepLast: 2}, "dgdgG"},
+		"damaged ones on request":           {"dgdgl", backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, "DgDgD"},
 		"damaged ones only":                 {"dggg", backup.RetentionPolicy{DropDamaged: true}, "Dggg"},
-		"a manifest that is not whole":      {"mg", backup.RetentionPolicy{Last: 1, DropDamaged: true}, "Dg"},
-		"a newer version may be good":       {"vgvg", backup.RetentionPolicy{Last: 1, DropDamaged: true}, "ngnG"},
-		"what the options refuse may be":    {"xgxg", backup.RetentionPolicy{Last: 1, DropDamaged: true}, "ngnG"},
-		"unfinished ones stay":              {"uguu", backup.RetentionPolicy{Last: 1}, "uguu"},
-		"old unfinished ones on request":    {"uuguu", backup.RetentionPolicy{Last: 1, DropUnfinished: true}, "uugUU"},
+		"a manifest that is not whole":      {"mg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "Dg"},
+		"a newer version may be good":       {"vgvg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
+		"what the options refuse may be":    {"xgxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true}, "ngnG"},
+		"unfinished ones stay":              {"uguu", backup.RetentionPolicy{KeepLast: 1}, "uguu"},
+		"old unfinished ones on request":    {"uuguu", backup.RetentionPolicy{KeepLast: 1, DropUnfinished: true}, "uugUU"},
 		"everything that is no good":        {"dugldu", backup.RetentionPolicy{DropDamaged: true, DropUnfinished: true}, "DugDDU"},
-		"what is not good is not the last":  {"duvxg", backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}, "Dunng"},
-		"the newest good one is an old one": {"ddddg", backup.RetentionPolicy{Within: day, DropDamaged: true}, "DDDDg"},
+		"what is not good is not the last":  {"duvxg", backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}, "Dunng"},
+		"the newest good one is an old one": {"ddddg", backup.RetentionPolicy{KeepWithin: day, DropDamaged: true}, "DDDDg"},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestRetainWithoutGoodOne(t *testing.T) {
 	for _, letters := range []string{"d", "u", "uuu", "dmlvxu"} {
 		s := newRetentionFixture(t, letters)
 		before := maps.Clone(s.objects)
-		keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}
+		keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
 		all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
 		requireKind(t, lifecycle.Precondition, err)
 		require.ErrorContains(t, err, "no backup of the host is good")
@@ -154,7 +154,7 @@ func TestRetainWithoutGoodOne(t *testing.T) {
 		require.Equal(t, strings.ToLower(formatRetentionResults(all)), formatRetentionResults(all))
 		require.Empty(t, cmp.Diff(before, s.objects))
 	}
-	all, err := backup.Retain(t.Context(), newMemoryStore(), info.Host, backup.RetentionPolicy{Last: 1})
+	all, err := backup.Retain(t.Context(), newMemoryStore(), info.Host, backup.RetentionPolicy{KeepLast: 1})
 	require.NoError(t, err, "a new node has no backup")
 	require.Empty(t, all)
 }
@@ -164,23 +164,25 @@ func TestRetainInvalid(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
 	before := maps.Clone(s.objects)
 	for what, call := range map[string]func() error{
-		"empty policy":    func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{}) },
-		"names only":      func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{Prefixes: s.made}) },
-		"negative number": func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{Last: -1, Within: day}) },
-		"negative time":   func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{Last: 1, Within: -1}) },
-		"no host":         func() error { return retainError(t, s, "", backup.RetentionPolicy{Last: 1}) },
-		"all hosts":       func() error { return retainError(t, s, "*", backup.RetentionPolicy{Last: 1}) },
-		"no store":        func() error { return retainError(t, nil, info.Host, backup.RetentionPolicy{Last: 1}) },
+		"empty policy": func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{}) },
+		"names only":   func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{Prefixes: s.made}) },
+		"negative number": func() error {
+			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: -1, KeepWithin: day})
+		},
+		"negative time": func() error { return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: -1}) },
+		"no host":       func() error { return retainError(t, s, "", backup.RetentionPolicy{KeepLast: 1}) },
+		"all hosts":     func() error { return retainError(t, s, "*", backup.RetentionPolicy{KeepLast: 1}) },
+		"no store":      func() error { return retainError(t, nil, info.Host, backup.RetentionPolicy{KeepLast: 1}) },
 		"not a prefix": func() error {
-			return retainError(t, s, info.Host, backup.RetentionPolicy{Last: 1, Prefixes: []string{"x"}})
+			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, Prefixes: []string{"x"}})
 		},
 		"of another host": func() error {
-			return retainError(t, s, "ncn-w002", backup.RetentionPolicy{Last: 1, Prefixes: s.made[:1]})
+			return retainError(t, s, "ncn-w002", backup.RetentionPolicy{KeepLast: 1, Prefixes: s.made[:1]})
 		},
 		"an empty prefix": func() error {
-			return retainError(t, s, info.Host, backup.RetentionPolicy{Last: 1, Prefixes: []string{""}})
+			return retainError(t, s, info.Host, backup.RetentionPolicy{KeepLast: 1, Prefixes: []string{""}})
 		},
-		"climbing as host": func() error { return retainError(t, s, "../ncn-w001", backup.RetentionPolicy{Last: 1}) },
+		"climbing as host": func() error { return retainError(t, s, "../ncn-w001", backup.RetentionPolicy{KeepLast: 1}) },
 	} {
 		requireKind(t, lifecycle.Invalid, call())
 		require.Empty(t, cmp.Diff(before, s.objects), what)
@@ -197,7 +199,7 @@ func retainError(t testing.TB, s backup.Store, host string, keep backup.Retentio
 
 func TestRetainNamed(t *testing.T) {
 	s := newRetentionFixture(t, "gggdu")
-	keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]}}
+	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]}}
 	all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
 	require.Equal(t, "gGgdu", formatRetentionResults(all))
@@ -208,16 +210,16 @@ func TestRetainNamed(t *testing.T) {
 func TestRetainFromTheFuture(t *testing.T) {
 	s := newRetentionFixture(t, "ggggg")
 	now := s.now.Add(-36 * time.Hour) // the newest two are of the future
-	all, err := backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{Last: 1}, backup.AsOf(now))
+	all, err := backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "gggGG", formatRetentionResults(all))
 	require.Equal(t, "+++--", s.describeRemaining())
 	require.Contains(t, all[1].Reason, "a clock is or was wrong")
 
-	all, err = backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{Last: 1, Within: time.Hour}, backup.AsOf(now.Add(-100*day)))
+	all, err = backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: time.Hour}, backup.AsOf(now.Add(-100*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ggg", formatRetentionResults(all), "with a clock that stands long ago, nothing is removed")
-	all, err = backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{Within: day}, backup.AsOf(now.Add(1000*day)))
+	all, err = backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{KeepWithin: day}, backup.AsOf(now.Add(1000*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ggG", formatRetentionResults(all), "one that is far ahead makes nothing old")
 }
@@ -232,7 +234,7 @@ func TestRetainLeavesWhatIsNotIts(t *testing.T) {
 	for _, key := range foreign {
 		s.objects[key] = []byte("x")
 	}
-	keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}
+	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
 	_, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
 	require.Equal(t, "+--", s.describeRemaining())
@@ -254,10 +256,10 @@ func TestRetainArchivesThatNoManifestNames(t *testing.T) {
 		}
 		return s.now
 	}}
-	all, err := backup.Retain(t.Context(), store, info.Host, backup.RetentionPolicy{Last: 2}, backup.AsOf(now))
+	all, err := backup.Retain(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "guug", formatRetentionResults(all))
-	all, err = backup.Retain(t.Context(), store, info.Host, backup.RetentionPolicy{Last: 2, DropUnfinished: true}, backup.AsOf(now))
+	all, err = backup.Retain(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "guUg", formatRetentionResults(all))
 	require.Equal(t, s.made[0]+"/"+all[2].Archive, old)
@@ -285,7 +287,7 @@ func (s fixedTimeStore) List(ctx context.Context, prefix string) ([]backup.Objec
 
 // A running backup has an archive and no manifest. Neither its name nor the store's clock alone makes it count as a day old.
 func TestRetainUnderWay(t *testing.T) {
-	keep := backup.RetentionPolicy{Last: 1, DropUnfinished: true}
+	keep := backup.RetentionPolicy{KeepLast: 1, DropUnfinished: true}
 	for name, tt := range map[string]struct {
 		modified time.Duration // before now
 		want     string
@@ -321,7 +323,7 @@ func TestRetainUnderWay(t *testing.T) {
 
 // If the store fails during verification, nothing is removed. A later failure or a crash leaves no incomplete backup that looks complete, and the next call finishes the work.
 func TestRetainInterrupted(t *testing.T) {
-	keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}
+	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
 	removing := false
 	for k := 1; ; k++ {
 		s := newRetentionFixture(t, "ggdugu")
@@ -375,7 +377,7 @@ func (s *deletingStore) Get(ctx context.Context, key string) (io.ReadCloser, err
 // Retain checks again that the kept backup exists before it removes another.
 func TestRetainNewestVanishes(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
-	all, err := backup.Retain(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.RetentionPolicy{Last: 1}, backup.AsOf(s.now))
+	all, err := backup.Retain(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(s.now))
 	requireKind(t, lifecycle.Conflict, err)
 	require.Equal(t, "ggg", formatRetentionResults(all))
 	require.Equal(t, "-++", s.describeRemaining())
@@ -390,7 +392,7 @@ func TestRetainAnything(t *testing.T) {
 			letters.WriteByte("gggdlmvxu"[r.IntN(9)])
 		}
 		keep := backup.RetentionPolicy{
-			Last: r.IntN(4), Within: time.Duration(r.IntN(6)) * day, DropDamaged: r.IntN(2) == 0, DropUnfinished: r.IntN(2) == 0,
+			KeepLast: r.IntN(4), KeepWithin: time.Duration(r.IntN(6)) * day, DropDamaged: r.IntN(2) == 0, DropUnfinished: r.IntN(2) == 0,
 		}
 		s := newRetentionFixture(t, letters.String())
 		where := fmt.Sprintf("round %d: %s, %+v", round, letters.String(), keep)
@@ -405,8 +407,8 @@ func TestRetainAnything(t *testing.T) {
 			switch letter {
 			case 'g':
 				good++
-				young := time.Duration(i-strings.IndexByte(letters.String(), 'g'))*day <= keep.Within && keep.Within > 0
-				want := good > 1 && good > keep.Last && !young && (keep.Last > 0 || keep.Within > 0)
+				young := time.Duration(i-strings.IndexByte(letters.String(), 'g'))*day <= keep.KeepWithin && keep.KeepWithin > 0
+				want := good > 1 && good > keep.KeepLast && !young && (keep.KeepLast > 0 || keep.KeepWithin > 0)
 				require.Equal(t, want, gone, where)
 			case 'd', 'l', 'm':
 				require.Equal(t, keep.DropDamaged && strings.Contains(letters.String(), "g"), gone, where)
@@ -425,7 +427,7 @@ func TestRetainTwice(t *testing.T) {
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := backup.Retain(t.Context(), s.memoryStore, info.Host, backup.RetentionPolicy{Last: 2, DropDamaged: true}, backup.AsOf(s.now))
+			_, err := backup.Retain(t.Context(), s.memoryStore, info.Host, backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, backup.AsOf(s.now))
 			done <- err
 		}()
 	}
@@ -441,7 +443,7 @@ func TestChanges(t *testing.T) {
 	store := newMemoryStore()
 	m := mustCreate(t, store, buildTar(t, home...))
 	keys := m.Entries[1]
-	all := backup.Changes(m, map[string]string{keys.Path: keys.SHA256, "root/.ssh/id_ed25519": hexSum([]byte("other"))})
+	all := backup.RestoreChanges(m, map[string]string{keys.Path: keys.SHA256, "root/.ssh/id_ed25519": hexSum([]byte("other"))})
 	var got []string
 	for _, c := range all {
 		got = append(got, fmt.Sprint(c.Path, " ", c.Effect))
@@ -450,6 +452,6 @@ func TestChanges(t *testing.T) {
 		"root/.ssh laid", "root/.ssh/authorized_keys same", "root/.ssh/id_ed25519 replaced", "root/.ssh/id laid",
 		"root/.ssh/backup_keys laid",
 	}, got)
-	added := slices.IndexFunc(backup.Changes(m, nil), func(c backup.Change) bool { return c.Effect == backup.Added })
+	added := slices.IndexFunc(backup.RestoreChanges(m, nil), func(c backup.Change) bool { return c.Effect == backup.Added })
 	require.Equal(t, 1, added)
 }

@@ -203,7 +203,7 @@ func TestSealedRetain(t *testing.T) {
 		require.NoError(t, err)
 	}
 	locked := &fakeSealerStore{memoryStore: mem, locked: errNoKey}
-	keep := backup.RetentionPolicy{Last: 1, DropDamaged: true, DropUnfinished: true}
+	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
 	all, err := backup.Retain(t.Context(), locked, info.Host, keep)
 	requireKind(t, lifecycle.Precondition, err)
 	require.Equal(t, "nnn", formatRetentionResults(all))

@@ -60,12 +60,12 @@ func verifyArchive(ctx context.Context, store Store, prefix string, m Manifest, 
 // readAndCompareArchive reads an archive once, and compares it with the manifest. The tar that it writes to dst is incomplete until the caller calls writeEndMarker on the returned validator.
 func readAndCompareArchive(ctx context.Context, store Store, prefix string, m Manifest, o options, dst io.Writer) (*tarValidator, error) {
 	key := prefix + "/" + m.archiveName()
-	if m.Bytes > o.limits.Bytes {
+	if m.Bytes > o.limits.MaxBytes {
 		return nil, preconditionErrorf("the archive has %d bytes, at most %d are accepted; backup.WithLimits allows more",
-			m.Bytes, o.limits.Bytes)
+			m.Bytes, o.limits.MaxBytes)
 	}
-	if exceedsCompressionRatio(m.Bytes, m.ArchiveBytes, o.limits.Ratio) {
-		return nil, newCompressionRatioError(o.limits.Ratio)
+	if exceedsCompressionRatio(m.Bytes, m.ArchiveBytes, o.limits.MaxRatio) {
+		return nil, newCompressionRatioError(o.limits.MaxRatio)
 	}
 	body, err := store.Get(ctx, key)
 	if errors.Is(err, lifecycle.NotFound) {

@@ -115,7 +115,7 @@ func TestVerifyManifest(t *testing.T) {
 		})
 	}
 	store.objects[prefix+manifestKey] = marshalManifest(t, good)
-	_, err := backup.Verify(t.Context(), store, prefix, backup.WithLimits(backup.Limits{Entries: 2}))
+	_, err := backup.Verify(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 2}))
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "more than 2 entries")
 }
@@ -163,7 +163,7 @@ func TestRatioBomb(t *testing.T) {
 	require.ErrorContains(t, err, "more than 1000 to 1")
 
 	store := newMemoryStore()
-	lax := backup.WithLimits(backup.Limits{Ratio: 1 << 20})
+	lax := backup.WithLimits(backup.Limits{MaxRatio: 1 << 20})
 	_, err = backup.Create(t.Context(), store, prefix, info, zeros, lax)
 	require.NoError(t, err)
 	_, err = backup.Verify(t.Context(), store, prefix, lax)

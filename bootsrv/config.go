@@ -36,20 +36,20 @@ type Config struct {
 
 // Limits limits the resources that clients can use. A zero field means its default.
 type Limits struct {
-	Connections    int           // open connections, except those of Config.Proxies. Default: 16384
-	Concurrent     int           // concurrent requests for small bodies. Default: 4096
-	Transfers      int           // concurrent requests for files. Default: 1024
-	PerClient      int           // concurrent requests of either kind per client; twice as many connections. Default: 64
-	RetryAfter     time.Duration // the header Retry-After of a 503. Default: 5 s
-	WriteTimeout   time.Duration // maximum time to send a small body, or 4 MiB of a file, or to read the request's body. Default: 1 min
-	RenderBytes    int64         // maximum size of a rendered or remote config. Default: 4 MiB
-	CacheBytes     int64         // memory for cached files and configs. Default: 64 MiB
-	RemoteTTL      time.Duration // time between two fetches of a remote config. Default: 1 min
-	RemoteMaxStale time.Duration // how long an old remote config is used while its source fails or has an invalid one. Default: 24 h
-	RemoteTimeout  time.Duration // maximum time of a fetch. Default: 10 s
-	AuditQueue     int           // fetches waiting for Audit. Default: 8192
-	PasswordRate   int           // guesses in a row per client; then one per minute. Default: 5
-	PasswordAll    int           // guesses per minute from all clients. Default: 60
+	Connections        int           // open connections, except those of Config.Proxies. Default: 16384
+	Concurrent         int           // concurrent requests for small bodies. Default: 4096
+	Transfers          int           // concurrent requests for files. Default: 1024
+	PerClient          int           // concurrent requests of either kind per client; twice as many connections. Default: 64
+	RetryAfter         time.Duration // the header Retry-After of a 503. Default: 5 s
+	WriteTimeout       time.Duration // maximum time to send a small body, or 4 MiB of a file, or to read the request's body. Default: 1 min
+	RenderBytes        int64         // maximum size of a rendered or remote config. Default: 4 MiB
+	CacheBytes         int64         // memory for cached files and configs. Default: 64 MiB
+	RemoteTTL          time.Duration // time between two fetches of a remote config. Default: 1 min
+	RemoteMaxStale     time.Duration // how long an old remote config is used while its source fails or has an invalid one. Default: 24 h
+	RemoteTimeout      time.Duration // maximum time of a fetch. Default: 10 s
+	AuditQueue         int           // fetches waiting for Audit. Default: 8192
+	PasswordBurst      int           // guesses in a row per client; then one per minute. Default: 5
+	PasswordsPerMinute int           // guesses per minute from all clients. Default: 60
 }
 
 // withDefaults replaces zero fields by their defaults.
@@ -66,8 +66,8 @@ func (l Limits) withDefaults() Limits {
 	l.RemoteMaxStale = cmp.Or(l.RemoteMaxStale, 24*time.Hour)
 	l.RemoteTimeout = cmp.Or(l.RemoteTimeout, 10*time.Second)
 	l.AuditQueue = cmp.Or(l.AuditQueue, 8192)
-	l.PasswordRate = cmp.Or(l.PasswordRate, 5)
-	l.PasswordAll = cmp.Or(l.PasswordAll, 60)
+	l.PasswordBurst = cmp.Or(l.PasswordBurst, 5)
+	l.PasswordsPerMinute = cmp.Or(l.PasswordsPerMinute, 60)
 	return l
 }
 
@@ -83,8 +83,8 @@ type Compiler interface {
 
 // Linter is an optional interface of a [Compiler] that returns warnings for valid configs. [Lint] uses it.
 type Linter interface {
-	// Report returns one line per warning. The error is that of Compile.
-	Report(name string, data []byte) ([]string, error)
+	// Warnings returns one line per warning. The error is that of Compile.
+	Warnings(name string, data []byte) ([]string, error)
 }
 
 // Source fetches remote configs. A Source is safe for concurrent use.
@@ -155,7 +155,7 @@ func (c Config) Check() error {
 	}
 	l := c.Limits
 	if min(int64(l.Connections), int64(l.Concurrent), int64(l.Transfers), int64(l.PerClient), int64(l.RetryAfter), int64(l.WriteTimeout), l.RenderBytes, l.CacheBytes,
-		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout), int64(l.AuditQueue), int64(l.PasswordRate), int64(l.PasswordAll)) < 0 {
+		int64(l.RemoteTTL), int64(l.RemoteMaxStale), int64(l.RemoteTimeout), int64(l.AuditQueue), int64(l.PasswordBurst), int64(l.PasswordsPerMinute)) < 0 {
 		return lifecycle.OpErrorf(lifecycle.Invalid, op, "a field of Config.Limits is negative: set a positive limit, or 0 for the default")
 	}
 	return nil

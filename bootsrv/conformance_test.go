@@ -215,7 +215,7 @@ func TestConformance(t *testing.T) {
 	converter := &countingConverter{}
 	cfg.Converter = converter
 	cfg.Password = func(_ context.Context, p lifecycle.Secret) (bool, error) { return p.Reveal() == "right", nil }
-	cfg.Limits.PasswordRate, cfg.Limits.PasswordAll = 1000, 1000
+	cfg.Limits.PasswordBurst, cfg.Limits.PasswordsPerMinute = 1000, 1000
 	l := startLiveServer(t, cfg)
 	transports := map[string]func(*testing.T, endpointCase) rawResponse{
 		"raw": func(t *testing.T, e endpointCase) rawResponse {

@@ -163,8 +163,8 @@ func ExampleNewIndex() {
 	// true
 }
 
-func ExampleInherit() {
-	nodes, err := bootsrv.Inherit(
+func ExampleResolveGroups() {
+	nodes, err := bootsrv.ResolveGroups(
 		[]bootsrv.Node{{Name: "leaf-1", Groups: []string{"leaves"}, Attributes: map[string]string{"rack": "4"}}},
 		[]bootsrv.Group{
 			{Name: "switches", Attributes: map[string]string{"ntp": "10.1.0.1", "_boot_config": "ztp:switch.sh"}},

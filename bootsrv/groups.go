@@ -23,15 +23,15 @@ const (
 	maxTotalAttributes = 5_000_000 // attributes copied, for all nodes and groups together
 )
 
-// Inherit returns the nodes with the attributes of their groups merged into their own. Groups inherit from groups, too. In a
+// ResolveGroups returns the nodes with the attributes of their groups merged into their own. Groups inherit from groups, too. In a
 // list of groups, a later group overrides an earlier one. The own attributes of a node or group override all inherited ones.
-// Nodes without own attributes share one map per list of groups, so that 100,000 nodes need little memory. Inherit does not
+// Nodes without own attributes share one map per list of groups, so that 100,000 nodes need little memory. ResolveGroups does not
 // change its arguments.
 //
 // Errors are Invalid: an unknown or duplicate group, a cycle of groups, an attribute name that is not an identifier, or more
 // than 32 groups in a chain, 1,000 attributes of a node or 5 million attributes in all.
-func Inherit(nodes []Node, groups []Group) ([]Node, error) {
-	const op = "bootsrv.Inherit"
+func ResolveGroups(nodes []Node, groups []Group) ([]Node, error) {
+	const op = "bootsrv.ResolveGroups"
 	f := groupResolver{groups: make(map[string]Group, len(groups)), resolved: map[string]resolvedGroup{}, byGroupList: map[string]map[string]string{}}
 	for _, g := range groups {
 		if err := f.addGroup(g); err != nil {
@@ -57,7 +57,7 @@ func Inherit(nodes []Node, groups []Group) ([]Node, error) {
 	return merged, nil
 }
 
-// groupResolver has the groups of one call of Inherit, and the results of merging so far.
+// groupResolver has the groups of one call of ResolveGroups, and the results of merging so far.
 type groupResolver struct {
 	groups      map[string]Group
 	resolved    map[string]resolvedGroup     // by name of the group

@@ -40,7 +40,7 @@ func TestInherit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			given := []bootsrv.Node{{Name: "n", Groups: tc.groups, Attributes: tc.own}}
-			got, err := bootsrv.Inherit(given, groups)
+			got, err := bootsrv.ResolveGroups(given, groups)
 			require.NoError(t, err)
 			if diff := cmp.Diff(tc.want, got[0].Attributes); diff != "" {
 				t.Errorf("(-want +got)\n%s", diff)
@@ -91,15 +91,15 @@ func TestInheritRefuses(t *testing.T) {
 		"no name of attribute": {nil, []bootsrv.Group{{Name: "a", Attributes: attrs{"": "canary"}}}, "group a: attribute name"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, err := bootsrv.Inherit(tc.nodes, tc.groups)
+			_, err := bootsrv.ResolveGroups(tc.nodes, tc.groups)
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorContains(t, err, tc.says)
 			require.NotContains(t, err.Error(), "canary")
 		})
 	}
-	_, err := bootsrv.Inherit(nil, line[:32])
+	_, err := bootsrv.ResolveGroups(nil, line[:32])
 	require.NoError(t, err)
-	_, err = bootsrv.Inherit(nil, turned[1:])
+	_, err = bootsrv.ResolveGroups(nil, turned[1:])
 	require.NoError(t, err)
 }
 
@@ -110,10 +110,10 @@ func TestInheritIsBounded(t *testing.T) {
 		wide.Attributes[fmt.Sprintf("a%d", i)] = "1"
 	}
 	some := bootsrv.Group{Name: "some", Groups: slices.Repeat([]string{"wide"}, 50)}
-	_, err := bootsrv.Inherit(nil, []bootsrv.Group{wide, some})
+	_, err := bootsrv.ResolveGroups(nil, []bootsrv.Group{wide, some})
 	require.NoError(t, err)
 	more := bootsrv.Group{Name: "more", Groups: slices.Repeat([]string{"wide"}, 4980)}
-	_, err = bootsrv.Inherit(nil, []bootsrv.Group{wide, some, more})
+	_, err = bootsrv.ResolveGroups(nil, []bootsrv.Group{wide, some, more})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "group more: more than 5000000 attributes in total")
 }
@@ -122,7 +122,7 @@ func TestInheritIsBounded(t *testing.T) {
 func TestInheritShares(t *testing.T) {
 	groups := []bootsrv.Group{{Name: "a", Attributes: attrs{"x": "1"}}, {Name: "b", Attributes: attrs{"y": "2"}}}
 	nodes := []bootsrv.Node{{Name: "m", Groups: []string{"a", "b"}}, {Name: "n", Groups: []string{"a", "b"}}}
-	got, err := bootsrv.Inherit(nodes, groups)
+	got, err := bootsrv.ResolveGroups(nodes, groups)
 	require.NoError(t, err)
 	same := func(a, b attrs) bool {
 		return *(*unsafe.Pointer)(unsafe.Pointer(&a)) == *(*unsafe.Pointer)(unsafe.Pointer(&b))
@@ -141,7 +141,7 @@ func FuzzInherit(f *testing.F) {
 		}
 		names, _, own := parseGroupFields(node)
 		nodes := []bootsrv.Node{{Name: "n", Groups: strings.Split(names, ","), Attributes: own}}
-		got, err := bootsrv.Inherit(nodes, gs)
+		got, err := bootsrv.ResolveGroups(nodes, gs)
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			return

@@ -358,7 +358,7 @@ func TestHostileRequests(t *testing.T) {
 	cfg := headConfig(t, writeHostileTree(t))
 	var checked atomic.Int32
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { checked.Add(1); return false, nil }
-	cfg.Limits.PasswordRate, cfg.Limits.PasswordAll = 10000, 10000
+	cfg.Limits.PasswordBurst, cfg.Limits.PasswordsPerMinute = 10000, 10000
 	l := startLiveServer(t, cfg)
 	for name, tt := range map[string]struct {
 		request string
@@ -591,7 +591,7 @@ func newHostileServer(tb testing.TB) *bootsrv.Server {
 	tb.Helper()
 	cfg := headConfig(tb, writeHostileTree(tb))
 	cfg.Password = func(context.Context, lifecycle.Secret) (bool, error) { return false, nil }
-	cfg.Limits.PasswordRate, cfg.Limits.PasswordAll = 1<<30, 1<<30
+	cfg.Limits.PasswordBurst, cfg.Limits.PasswordsPerMinute = 1<<30, 1<<30
 	cfg.Proxies = []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}
 	return bootsrv.New(cfg)
 }

@@ -243,7 +243,7 @@ func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *
 		return
 	}
 	l.seen[text.digest] = true
-	lines, _ := critic.Report(f.name, text.data) // lintIgnition has reported the error
+	lines, _ := critic.Warnings(f.name, text.data) // lintIgnition has reported the error
 	for _, line := range lines {
 		l.addFinding(false, file, "", line)
 	}

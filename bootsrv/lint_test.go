@@ -92,7 +92,7 @@ func newLintContent(t *testing.T) bootsrv.Content {
 // warningCompiler reports a warning for every valid config.
 type warningCompiler struct{ jsonCompiler }
 
-func (warningCompiler) Report(name string, _ []byte) ([]string, error) {
+func (warningCompiler) Warnings(name string, _ []byte) ([]string, error) {
 	return []string{name + " is odd"}, nil
 }
 

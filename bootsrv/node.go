@@ -20,7 +20,7 @@ type Node struct {
 	UUID       string       // of its system board, lower case
 	Serial     string
 	Arch       string            // "x86_64" or "aarch64"; empty means unknown
-	Groups     []string          // see [Inherit]
+	Groups     []string          // see [ResolveGroups]
 	Attributes map[string]string // "_boot_config", "_ignition", and values for templates
 }
 

@@ -30,7 +30,7 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 	if err != nil {
 		return nil, err
 	}
-	if wait := s.guesses.ReserveGuess(r.from, s.cfg.Limits.PasswordRate, s.cfg.Limits.PasswordAll); wait > 0 {
+	if wait := s.guesses.ReserveGuess(r.from, s.cfg.Limits.PasswordBurst, s.cfg.Limits.PasswordsPerMinute); wait > 0 {
 		return nil, retryAfterError(http.StatusTooManyRequests, wait, "too many passwords were tried: wait and try again")
 	}
 	ctx, cancel := context.WithTimeout(ctx, passwordTimeout)

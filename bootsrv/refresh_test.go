@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// After a failure, Refresh retries early and then backs off.
+// After a failure, ReloadPeriodically retries early and then backs off.
 func TestRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -22,7 +22,7 @@ func TestRefresh(t *testing.T) {
 		var reports int
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 		defer cancel()
-		err := bootsrv.Refresh(ctx, 10*time.Second, func(context.Context) error {
+		err := bootsrv.ReloadPeriodically(ctx, 10*time.Second, func(context.Context) error {
 			now := time.Since(start)
 			at = append(at, now)
 			if now < 20*time.Second {
@@ -48,7 +48,7 @@ func TestRefreshDeadline(t *testing.T) {
 		var reports []error
 		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
 		defer cancel()
-		require.NoError(t, bootsrv.Refresh(ctx, time.Second, func(ctx context.Context) error {
+		require.NoError(t, bootsrv.ReloadPeriodically(ctx, time.Second, func(ctx context.Context) error {
 			<-ctx.Done()
 			return ctx.Err()
 		}, func(err error) { reports = append(reports, err) }))
@@ -59,6 +59,6 @@ func TestRefreshDeadline(t *testing.T) {
 
 func TestRefreshRefuses(t *testing.T) {
 	load := func(context.Context) error { t.Error("loaded"); return nil }
-	require.ErrorIs(t, bootsrv.Refresh(t.Context(), 0, load, nil), lifecycle.Invalid)
-	require.ErrorIs(t, bootsrv.Refresh(t.Context(), time.Second, nil, nil), lifecycle.Invalid)
+	require.ErrorIs(t, bootsrv.ReloadPeriodically(t.Context(), 0, load, nil), lifecycle.Invalid)
+	require.ErrorIs(t, bootsrv.ReloadPeriodically(t.Context(), time.Second, nil, nil), lifecycle.Invalid)
 }

@@ -20,7 +20,7 @@
 // Some versions of OpenCHAMI/bss drop cloud-init data on PUT: after Put, read the entry back. Some answer the PATCH of an existing
 // entry with 404 or 400: the error of [Update] says so. Package bsstest shows what a service supports.
 //
-// A kernel command line without metal.no-wipe erases the node's disks at its next boot; see [Armed].
+// A kernel command line without metal.no-wipe erases the node's disks at its next boot; see [IsArmed].
 //
 // [Params] edits a kernel command line and keeps the rest unchanged, [SetMeta] and [SetUser] edit cloud-init data, [Client] is
 // the HTTP client, and package bsstest tests implementations of [API].

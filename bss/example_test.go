@@ -32,10 +32,10 @@ func ExampleDisarm() {
 	ctx, svc := context.Background(), newExampleService()
 	_ = bss.Arm(ctx, svc, "x3000c0s7b0n0") // its next boot would erase its disks
 	e, _ := svc.Get(ctx, "x3000c0s7b0n0")
-	fmt.Println("armed:", bss.Armed(e))
+	fmt.Println("armed:", bss.IsArmed(e))
 	_ = bss.Disarm(ctx, svc, "x3000c0s7b0n0")
 	e, _ = svc.Get(ctx, "x3000c0s7b0n0")
-	fmt.Println("armed:", bss.Armed(e))
+	fmt.Println("armed:", bss.IsArmed(e))
 	// Output:
 	// armed: true
 	// armed: false

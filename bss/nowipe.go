@@ -8,11 +8,11 @@ import (
 
 const noWipeKey = "metal.no-wipe"
 
-// Armed reports whether a node that boots with e erases its disks. The metal modules of dracut do so unless metal.no-wipe is on;
-// its default is off (Cray-HPE/dracut-metal-mdsquash, README, "metal.no-wipe"). Armed is false only if metal.no-wipe occurs and
+// IsArmed reports whether a node that boots with e erases its disks. The metal modules of dracut do so unless metal.no-wipe is on;
+// its default is off (Cray-HPE/dracut-metal-mdsquash, README, "metal.no-wipe"). IsArmed is false only if metal.no-wipe occurs and
 // is "1" each time. With different values it is true, because readers of the command line disagree about which occurrence counts.
-// Armed is meaningless for nodes that boot without those modules.
-func Armed(e Entry) bool {
+// IsArmed is meaningless for nodes that boot without those modules.
+func IsArmed(e Entry) bool {
 	values := ParseParams(e.Params).All(noWipeKey)
 	for _, v := range values {
 		if v != "1" {

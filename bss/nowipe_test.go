@@ -28,7 +28,7 @@ func TestI7Armed(t *testing.T) {
 		"metal.no-wipe2=1 xmetal.no-wipe=1": true,
 		"metal_no_wipe=1":                   true,
 	} {
-		require.Equal(t, armed, bss.Armed(bss.Entry{Params: line}), line)
+		require.Equal(t, armed, bss.IsArmed(bss.Entry{Params: line}), line)
 	}
 }
 
@@ -65,10 +65,10 @@ func TestDisarmIsReadBack(t *testing.T) {
 		api := newFakeService(e)
 		api.lose = 3
 		require.NoError(t, bss.Disarm(t.Context(), api, xname))
-		require.False(t, bss.Armed(api.storedEntry(xname)))
+		require.False(t, bss.IsArmed(api.storedEntry(xname)))
 		api.lose = 100
 		require.ErrorIs(t, bss.Arm(t.Context(), api, xname), lifecycle.Conflict)
-		require.False(t, bss.Armed(api.storedEntry(xname)))
+		require.False(t, bss.IsArmed(api.storedEntry(xname)))
 	})
 }
 

@@ -89,7 +89,7 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 		return "not idle: " + state.State, nil
 	case wasRebootedBySlurm: // at the next "scontrol reboot", Slurm 22.05 would replace the whole reason
 		return "draining", permanentIfRefused(n.sendDrain(ctx, plainReason))
-	case time.Since(n.drainedSince) < n.Settle:
+	case time.Since(n.drainedSince) < n.SettleTime:
 		return "draining", nil
 	case time.Since(state.Booted) < 2*bootTimeJitter: // otherwise the next boot could not be distinguished from the last
 		return "the node has just booted", nil

@@ -20,7 +20,7 @@ func exampleSession() (crus.Session, *fakes.Compute) {
 	return crus.Session{
 		Spec: crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 			UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"},
-		Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm(), PollInterval: time.Millisecond, Settle: time.Millisecond,
+		Groups: world.Groups(), Boot: world.BOS(), WLM: world.Slurm(), PollInterval: time.Millisecond, SettleTime: time.Millisecond,
 	}, compute
 }
 

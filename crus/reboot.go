@@ -169,13 +169,13 @@ func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
 	})
 }
 
-// withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of Settle. BOS still sets up a deleted session that it had read before.
+// withdrawalSettles is how long a canceled reboot must stay canceled, in multiples of SettleTime. BOS still sets up a deleted session that it had read before.
 const withdrawalSettles = 15
 
 // cancelReboot cancels the reboot, and reports whether the node may have been touched.
 func (n *nodeRun) cancelReboot(ctx context.Context) (isTouched bool, err error) {
 	id := loadStepResult[bootRequest](ctx, stepDrain).ID
-	settle := withdrawalSettles * n.Settle
+	settle := withdrawalSettles * n.SettleTime
 	err = n.reconcileUntilStable(ctx, "the reboot to be withdrawn", settle, func(ctx context.Context) (string, error) {
 		err := n.batcher.batchUpdate(ctx, "cancel "+id, n.name, func(nodes []string) error {
 			return n.Boot.Cancel(ctx, id, nodes)

@@ -37,7 +37,7 @@ func (n *nodeRun) resumeNode(ctx context.Context) error {
 	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
 	hadFailed := earlier.IsOut && isFailureReason(earlier.Reason) // this upgrade is the repair
 	staysOut := earlier.IsOut && !hadFailed
-	return n.reconcileUntilStable(ctx, "the node to take jobs", n.Settle, func(ctx context.Context) (string, error) {
+	return n.reconcileUntilStable(ctx, "the node to take jobs", n.SettleTime, func(ctx context.Context) (string, error) {
 		state, err := n.readWLMState(ctx)
 		switch {
 		case err != nil:
@@ -53,7 +53,7 @@ func (n *nodeRun) resumeNode(ctx context.Context) error {
 			return "resuming", n.sendResume(ctx)
 		case !state.Drained && staysOut:
 			return "draining as before", n.sendDrain(ctx, n.drainReason(ctx))
-		case state.TakesJobs():
+		case state.AcceptsJobs():
 			return "", nil
 		case !state.Drained || state.Booted.IsZero():
 			return state.State, nil
@@ -107,7 +107,7 @@ func (n *nodeRun) restoreNodeState(ctx context.Context, isTouched bool, cause li
 		mark = reasonLate + n.ID
 	}
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Outcome == lifecycle.OutcomeDone
-	return n.reconcileUntilStable(ctx, "the node's final state", n.Settle, func(ctx context.Context) (string, error) {
+	return n.reconcileUntilStable(ctx, "the node's final state", n.SettleTime, func(ctx context.Context) (string, error) {
 		state, err := n.readWLMState(ctx)
 		// Somebody may have deleted the boot service's records.
 		isTouched = isTouched || isRequested && hasRebooted(ctx, state)

@@ -135,7 +135,7 @@ func (sc *scheduler) reportPhase(node string, p phase) {
 }
 
 // drainPollInterval is the polling interval of the nodes that wait for their jobs or their turn. It grows
-// to 6 times Poll with their number, because each poll of each node reads the journal.
+// to 6 times PollInterval with their number, because each poll of each node reads the journal.
 func (sc *scheduler) drainPollInterval() time.Duration {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()

@@ -49,7 +49,7 @@ type Session struct {
 	DrainTimeout time.Duration // for a node's jobs to end; then the node fails, and stays in service. Default: 7 days
 	BootTimeout  time.Duration // for the boot service to finish a node. Default: 2 h
 	ReadyTimeout time.Duration // from then until the node has registered with the workload manager. Default: 30 min
-	Settle       time.Duration // how long a drain or resume must last, because a killed WLM loses recent changes. Default: 7 s
+	SettleTime   time.Duration // how long a drain or resume must last, because a killed WLM loses recent changes. Default: 7 s
 	PollInterval time.Duration // polling interval. Default: [rollout.DefaultPollInterval]
 }
 
@@ -235,7 +235,7 @@ func (s Session) buildRollout(nodes []string) *rollout.Rollout {
 	s.DrainTimeout = cmp.Or(s.DrainTimeout, DefaultDrainTimeout)
 	s.BootTimeout = cmp.Or(s.BootTimeout, DefaultBootTimeout)
 	s.ReadyTimeout = cmp.Or(s.ReadyTimeout, DefaultReadyTimeout)
-	s.Settle = cmp.Or(s.Settle, DefaultSettle)
+	s.SettleTime = cmp.Or(s.SettleTime, DefaultSettle)
 	s.PollInterval = cmp.Or(s.PollInterval, rollout.DefaultPollInterval)
 	d := &sessionDriver{
 		Session: s, scheduler: newScheduler(s, nodes), batcher: newBatcher(min(s.PollInterval/10, maxLinger)),

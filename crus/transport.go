@@ -93,5 +93,5 @@ func (n Node) IsDrainedBySession() bool {
 	return n.Drained && sessionDrainPattern.MatchString(trimSlurmSuffix(n.Reason))
 }
 
-// TakesJobs reports whether the workload manager would start a job on the node.
-func (n Node) TakesJobs() bool { return n.Responding && !n.Down && !n.Invalid && !n.Drained }
+// AcceptsJobs reports whether the workload manager would start a job on the node.
+func (n Node) AcceptsJobs() bool { return n.Responding && !n.Down && !n.Invalid && !n.Drained }

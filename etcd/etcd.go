@@ -34,7 +34,7 @@ type Member struct {
 	Client  string // client URLs, likewise; empty if unknown
 	Learner bool   // does not vote
 	Healthy bool   // the member answers, agrees with the leader, and has no alarm
-	Why     string // the reason why Healthy is false
+	Reason  string // the reason why Healthy is false
 }
 
 // String returns the member's name, or else its peer URL, and its ID in hexadecimal.

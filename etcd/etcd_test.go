@@ -138,7 +138,7 @@ func TestMayLeaveRefuses(t *testing.T) {
 	}{
 		"the last member":        {1, nil, "last member"},
 		"a cluster of two":       {2, nil, "cluster of two"},
-		"another is unhealthy":   {3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[1].Why = false, "alarm NOSPACE"; return m }, "ncn-m002 (2) is not healthy: alarm NOSPACE"},
+		"another is unhealthy":   {3, func(m []etcd.Member) []etcd.Member { m[1].Healthy, m[1].Reason = false, "alarm NOSPACE"; return m }, "ncn-m002 (2) is not healthy: alarm NOSPACE"},
 		"another is unknown":     {3, func(m []etcd.Member) []etcd.Member { m[1].Healthy = false; return m }, "health of ncn-m002 (2) is unknown"},
 		"another is not started": {3, func(m []etcd.Member) []etcd.Member { m[1].Name = ""; return m }, "https://10.252.1.5:2380 (2) was added and has not started"},
 		"another is a learner":   {4, func(m []etcd.Member) []etcd.Member { m[1].Learner = true; return m }, "learner"},

@@ -81,10 +81,10 @@ func checkAllHealthy(members []Member) error {
 		switch {
 		case m.Name == "":
 			problems = append(problems, fmt.Sprintf("%s was added and has not started; start it, or run etcdctl member remove %x", m, m.ID))
-		case !m.Healthy && m.Why == "":
+		case !m.Healthy && m.Reason == "":
 			problems = append(problems, fmt.Sprintf("the health of %s is unknown", m))
 		case !m.Healthy:
-			problems = append(problems, fmt.Sprintf("%s is not healthy: %s", m, m.Why))
+			problems = append(problems, fmt.Sprintf("%s is not healthy: %s", m, m.Reason))
 		case m.Learner:
 			problems = append(problems, fmt.Sprintf("%s is a learner; promote it, or remove it", m))
 		}

@@ -179,7 +179,7 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 		Image *bss.Image `json:"image"`
 	}
 	if json.Unmarshal(plan.Args, &args) == nil && args.Image != nil {
-		image = args.Image.Server("")
+		image = args.Image.MetalServer("")
 	}
 	if !c.hasBootImage(image) {
 		c.addViolation("I16", "%s is erased, and its image %s does not exist", name, image)

@@ -137,7 +137,7 @@ func (f gossClient) Check(ctx context.Context, node lifecycle.Node, suite string
 		return ncn.Answer{}, err
 	}
 	a, err := ncn.ParseGoss(text)
-	a.Asked = f.c.now().UTC()
+	a.Requested = f.c.now().UTC()
 	return a, lifecycle.Wrap(err, "fakes.Goss", node.Name)
 }
 

@@ -25,7 +25,7 @@ type hsmLock struct {
 // LockBMC locks a BMC in HSM on behalf of an administrator. name is the name of the node, or the xname of any component. Only
 // [Cluster.Locks] returns by and why, because HSM does not store them.
 func (c *Cluster) LockBMC(name, by, why string) {
-	c.changeHSMLock(name, func(l *hsmLock) { l.Locked, l.By, l.Why = true, by, why })
+	c.changeHSMLock(name, func(l *hsmLock) { l.Locked, l.By, l.Reason = true, by, why })
 }
 
 // UnlockBMC removes the lock of [Cluster.LockBMC].
@@ -37,7 +37,7 @@ func (c *Cluster) UnlockBMC(name string) {
 // other programs can work under the reservation.
 func (c *Cluster) ReserveBMC(name, by, why string, life time.Duration) (deputyKey string) {
 	c.changeHSMLock(name, func(l *hsmLock) {
-		l.Reserved, l.By, l.Why, l.Since, l.Until = true, by, why, c.now(), time.Time{}
+		l.Reserved, l.By, l.Reason, l.Since, l.Until = true, by, why, c.now(), time.Time{}
 		if life > 0 {
 			l.Until = l.Since.Add(life)
 		}
@@ -101,7 +101,7 @@ func (c *Cluster) changeHSMLock(name string, change func(*hsmLock)) {
 	if l := c.locks[c.bmcXNameOf(name)]; l != nil {
 		change(l)
 		if !l.Locked && !l.Reserved {
-			l.By, l.Why = "", ""
+			l.By, l.Reason = "", ""
 		}
 	}
 }
@@ -120,7 +120,7 @@ func (c *Cluster) ComponentLocks(ctx context.Context, xnames []string, keys ...s
 				l.endReservation()
 			}
 			lock := l.Lock
-			lock.Ours = lock.Reserved && slices.Contains(keys, l.deputyKey)
+			lock.OwnReservation = lock.Reserved && slices.Contains(keys, l.deputyKey)
 			found[xname] = lock
 		}
 		return nil
@@ -170,11 +170,11 @@ func (f locksClient) Locked(ctx context.Context, bmc power.BMC) (power.Lock, err
 	var lock, own power.Lock
 	for _, xname := range xnames {
 		switch l := all[xname]; {
-		case l.Ours:
-			own = power.Lock{Reserved: true, Ours: true, By: l.By, Why: l.Why, Since: l.Since, Until: l.Until}
+		case l.OwnReservation:
+			own = power.Lock{Reserved: true, OwnReservation: true, By: l.By, Reason: l.Reason, Since: l.Since, Until: l.Until}
 		case l.Locked || l.Reserved || l.Disabled:
 			lock.Locked, lock.Disabled = lock.Locked || l.Locked, lock.Disabled || l.Disabled
-			lock.By, lock.Why = l.By, l.Why
+			lock.By, lock.Reason = l.By, l.Reason
 			if l.Reserved {
 				lock.Reserved, lock.Since, lock.Until = true, l.Since, l.Until
 			}

@@ -51,7 +51,7 @@ func (d Kubernetes) AddPod(p kube.Pod) kube.Pod {
 // withPodDefaults returns the pod with defaults for the empty fields.
 func withPodDefaults(p kube.Pod, now time.Time) kube.Pod {
 	p.Phase = cmp.Or(p.Phase, kube.Running)
-	p.Grace = cmp.Or(p.Grace, 30*time.Second)
+	p.GracePeriod = cmp.Or(p.GracePeriod, 30*time.Second)
 	running := p.Phase == kube.Running
 	if p.Containers == nil {
 		p.Containers = []kube.Container{{Name: "main", Image: "registry.local/main:1", Ready: running}}

@@ -107,7 +107,7 @@ func (k *kubeState) evictionBlocker(it *kubeItem) string {
 	switch {
 	case found == nil:
 		return ""
-	case !isReady(p.Conditions) && (found.UnhealthyAlways || found.Desired > 0 && found.Healthy >= found.Desired):
+	case !isReady(p.Conditions) && (found.AlwaysEvictUnhealthy || found.Desired > 0 && found.Healthy >= found.Desired):
 		return ""
 	case found.Allowed > 0:
 		return ""

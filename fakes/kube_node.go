@@ -47,7 +47,7 @@ func (k *kubeState) registerNode(m *Machine) *kubeItem {
 				"volumes.kubernetes.io/controller-managed-attach-detach": "true",
 			},
 		},
-		BootID: m.bootID, Kubelet: "v1.32.9",
+		BootID: m.bootID, KubeletVersion: "v1.32.9",
 	}
 	if m.node.Role == lifecycle.Master {
 		n.Labels["node-role.kubernetes.io/control-plane"] = ""
@@ -97,7 +97,7 @@ func (k *kubeState) markNodeUnreachable(m *Machine, was int) {
 		}
 		for _, it := range k.podsOn(name) {
 			if it.workload == nil || !it.workload.isPerNode() {
-				k.deletePod(it, it.rec.Pod.Grace)
+				k.deletePod(it, it.rec.Pod.GracePeriod)
 			}
 		}
 	})

@@ -253,7 +253,7 @@ func effectiveGrace(it *kubeItem, grace *time.Duration) time.Duration {
 	if grace != nil {
 		return *grace
 	}
-	return it.rec.Pod.Grace
+	return it.rec.Pod.GracePeriod
 }
 
 // getPod returns the pod for a reference, or an error if the API server is down.

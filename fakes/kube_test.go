@@ -302,7 +302,7 @@ func TestKubeEviction(t *testing.T) {
 		"pending":                           {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) { p.Phase, p.Conditions = kube.Pending, notReady }},
 		"not ready, and the budget is met":  {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "7" })}, change: func(p *kube.Pod) { p.Conditions = notReady }},
 		"not ready, the budget is not met":  {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable = "8" })}, change: func(p *kube.Pod) { p.Conditions = notReady }, blocked: strings.Replace(budget, "has 8", "has 7", 1)},
-		"not ready, and always let go then": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.UnhealthyAlways = "8", true })}, change: func(p *kube.Pod) { p.Conditions = notReady }},
+		"not ready, and always let go then": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.AlwaysEvictUnhealthy = "8", true })}, change: func(p *kube.Pod) { p.Conditions = notReady }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
@@ -332,7 +332,7 @@ func TestKubeEviction(t *testing.T) {
 func TestKubeDeletion(t *testing.T) {
 	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
 		ctx, api := t.Context(), w.Kube()
-		long := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "long"}, Node: "ncn-w001", Grace: 20 * time.Second})
+		long := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "long"}, Node: "ncn-w001", GracePeriod: 20 * time.Second})
 		d.SetPodStopTime(long.Ref(), time.Hour)
 		stuck := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "stuck"}, Node: "ncn-w001"})
 		d.SetFinalizers(stuck.Ref(), "example.com/hold")

@@ -152,7 +152,7 @@ func (s *kubeWorkload) nextPresetNode() string {
 func (s *kubeWorkload) createPod(name, node string) *kubeItem {
 	p := kube.Pod{
 		Meta: kube.Meta{Namespace: s.Namespace, Name: name, Labels: s.Labels, Annotations: s.Annotations, Owners: []kube.Owner{s.owner}},
-		Node: node, Phase: kube.Pending, EmptyDirs: s.EmptyDirs, Containers: s.Containers, Grace: s.Grace,
+		Node: node, Phase: kube.Pending, EmptyDirs: s.EmptyDirs, Containers: s.Containers, GracePeriod: s.Grace,
 		ToleratesCordon: s.ToleratesCordon || s.Kind == daemonSet,
 		Conditions:      []kube.Condition{{Type: "Ready", Status: "False", Reason: "ContainersNotReady", Message: "containers are not ready", Since: s.k.now()}},
 	}

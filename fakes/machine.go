@@ -67,7 +67,7 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	m.disks = newDisks(n)
 	m.layOutDisks()
 	image := c.Release().firstImage(n.Role)
-	m.image = image.Server("")
+	m.image = image.MetalServer("")
 	m.generation = 1
 	m.knownHostKeys = []string{m.authorizedKey()}
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m

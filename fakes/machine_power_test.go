@@ -20,8 +20,8 @@ func TestPowerConforms(t *testing.T) {
 			BMC:            power.BMC{Name: w.Machine("ncn-w001").BMC(), Host: w.Machine("ncn-w001").BMC()},
 			UUID:           w.Machine("ncn-w001").UUID(),
 			UnreachableBMC: power.BMC{Name: "x9", Host: "10.0.0.9"},
-			Wait:           time.Minute,
-			Poll:           time.Second,
+			Timeout:        time.Minute,
+			PollInterval:   time.Second,
 		})
 	})
 }

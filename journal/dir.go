@@ -154,7 +154,7 @@ func (j *Dir) prepareDirs(target string) error {
 	j.mu.Lock()
 	home := j.rootDir
 	j.mu.Unlock()
-	if home != nil && !home.InPlace() {
+	if home != nil && !home.IsAtPath() {
 		return j.errReplaced(j.path)
 	}
 	if err := j.makeDirs("runs", filepath.Join("targets", target)); err != nil || home != nil {
@@ -380,7 +380,7 @@ func (j *Dir) withLease(ctx context.Context, lease lifecycle.Lease, f func(*dirL
 		return lifecycle.Unavailable.Errorf("nothing was written, because an earlier record of run %s may be incomplete (%v): "+
 			"check the file system of %s and resume the run", lease.Run, l.broken, j.path)
 	}
-	if !l.file.InPlace() {
+	if !l.file.IsAtPath() {
 		return j.errReplaced(j.runFile(lease.Run))
 	}
 	if err := j.checkEpoch(lease); err != nil {

@@ -23,8 +23,8 @@ type fileSystem interface {
 
 type file interface {
 	io.ReadWriteCloser
-	// InPlace reports whether the file's name still refers to this file.
-	InPlace() bool
+	// IsAtPath reports whether the file's name still refers to this file.
+	IsAtPath() bool
 	Truncate(size int64) error
 	Sync() error
 }
@@ -51,7 +51,7 @@ func (osFS) OpenLocked(name string, flag int) (file, error) {
 			_ = f.Close()
 			return nil, err
 		}
-		if file := (lockedFile{osFile{f}}); file.InPlace() {
+		if file := (lockedFile{osFile{f}}); file.IsAtPath() {
 			return file, nil
 		}
 		_ = f.Close() // the file was removed meanwhile, so its lock excludes nobody
@@ -76,7 +76,7 @@ func (osFS) ReadDir(name string) ([]string, error) {
 
 type osFile struct{ *os.File }
 
-func (f osFile) InPlace() bool {
+func (f osFile) IsAtPath() bool {
 	opened, err := f.Stat()
 	if err != nil {
 		return false

@@ -106,14 +106,14 @@ type Node struct {
 	Unschedulable bool // cordoned
 	// CordonManager is the client that cordoned the node (metadata.managedFields, of spec.unschedulable). This module is
 	// [FieldManager]. "" means that the node is not cordoned, or the client is unknown.
-	CordonManager string
-	CordonedAt    time.Time // when CordonManager cordoned the node
-	Taints        []Taint
-	Conditions    []Condition
-	BootID        string   // ID of the last boot that the kubelet reported
-	Address       string   // the first InternalIP of the status, else the first ExternalIP, else ""
-	Kubelet       string   // version of the kubelet: "v1.32.9"
-	Volumes       []string // status.volumesAttached: "kubernetes.io/csi/<driver>^<handle>"
+	CordonManager  string
+	CordonedAt     time.Time // when CordonManager cordoned the node
+	Taints         []Taint
+	Conditions     []Condition
+	BootID         string   // ID of the last boot that the kubelet reported
+	Address        string   // the first InternalIP of the status, else the first ExternalIP, else ""
+	KubeletVersion string   // version of the kubelet: "v1.32.9"
+	Volumes        []string // status.volumesAttached: "kubernetes.io/csi/<driver>^<handle>"
 }
 
 // FieldManager is the name of this module as a client of the API server (Kubernetes concepts, "Server-Side Apply", field
@@ -166,13 +166,13 @@ const (
 // Pod holds the fields of a Kubernetes pod that this module uses.
 type Pod struct {
 	Meta
-	Node       string // the node that the pod is bound to, or ""
-	Phase      Phase
-	Conditions []Condition
-	EmptyDirs  []string // names of its emptyDir volumes
-	Claims     []string // names of its PersistentVolumeClaims
-	Containers []Container
-	Grace      time.Duration // terminationGracePeriodSeconds
+	Node        string // the node that the pod is bound to, or ""
+	Phase       Phase
+	Conditions  []Condition
+	EmptyDirs   []string // names of its emptyDir volumes
+	Claims      []string // names of its PersistentVolumeClaims
+	Containers  []Container
+	GracePeriod time.Duration // terminationGracePeriodSeconds
 	// ToleratesCordon reports whether the scheduler may bind the pod to a cordoned node (it tolerates
 	// node.kubernetes.io/unschedulable).
 	ToleratesCordon bool
@@ -228,12 +228,12 @@ type PodChange struct {
 type Budget struct {
 	Meta
 	Selector *Selector // nil selects no pods
-	// UnhealthyAlways permits the eviction of pods that are not ready, whatever the budget allows (unhealthyPodEvictionPolicy).
-	UnhealthyAlways bool
-	Allowed         int // disruptionsAllowed
-	Healthy         int // currentHealthy
-	Desired         int // desiredHealthy
-	Expected        int // expectedPods
+	// AlwaysEvictUnhealthy permits the eviction of pods that are not ready, whatever the budget allows (unhealthyPodEvictionPolicy).
+	AlwaysEvictUnhealthy bool
+	Allowed              int // disruptionsAllowed
+	Healthy              int // currentHealthy
+	Desired              int // desiredHealthy
+	Expected             int // expectedPods
 	// MinAvailable and MaxUnavailable are a number or a percentage, as in the object, or "".
 	MinAvailable, MaxUnavailable string
 }

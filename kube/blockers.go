@@ -113,7 +113,7 @@ func (d *drainer) gracePeriodOf(t *podEviction) time.Duration {
 	if g := d.policy.gracePeriod(); g != nil && t.requested {
 		return *g
 	}
-	return t.pod.Grace
+	return t.pod.GracePeriod
 }
 
 // pollClusterState reads the state that has no watch. It runs once per polling interval.

@@ -12,20 +12,20 @@ type BudgetStatus struct {
 	Healthy  int    `json:"healthy"`  // healthy pods
 	Desired  int    `json:"desired"`  // minimum of healthy pods
 	Expected int    `json:"expected"` // pods that the budget covers
-	// Never reports that the budget allows no disruption even when all its pods are healthy. A drain still waits, because operators such as Longhorn and CloudNativePG lift their budgets when they see the cordon.
-	Never bool `json:"never,omitempty"`
+	// NeverAllows reports that the budget allows no disruption even when all its pods are healthy. A drain still waits, because operators such as Longhorn and CloudNativePG lift their budgets when they see the cordon.
+	NeverAllows bool `json:"never,omitempty"`
 }
 
 func (b Budget) toStatus() BudgetStatus {
 	return BudgetStatus{
 		Name: b.Name, Allowed: b.Allowed, Healthy: b.Healthy, Desired: b.Desired, Expected: b.Expected,
-		Never: b.Desired >= b.Expected,
+		NeverAllows: b.Desired >= b.Expected,
 	}
 }
 
 // String returns the budget's numbers in words.
 func (b BudgetStatus) String() string {
-	if b.Never {
+	if b.NeverAllows {
 		return fmt.Sprintf("budget %s never allows a disruption: it needs %d healthy of %d pods", b.Name, b.Desired, b.Expected)
 	}
 	return fmt.Sprintf("budget %s allows %d now: it needs %d healthy of %d pods and has %d", b.Name, b.Allowed, b.Desired, b.Expected, b.Healthy)
@@ -50,7 +50,7 @@ func budgetsForPod(budgets []Budget, pod Pod) []Budget {
 // while enough others are ready, or if the budget's unhealthyPodEvictionPolicy is AlwaysAllow.
 func (b Budget) consumesDisruption(pod Pod) bool {
 	ready, _ := pod.Ready()
-	return ready || !b.UnhealthyAlways && (b.Healthy < b.Desired || b.Desired == 0)
+	return ready || !b.AlwaysEvictUnhealthy && (b.Healthy < b.Desired || b.Desired == 0)
 }
 
 func toBudgetStatuses(budgets []Budget) []BudgetStatus {
@@ -72,7 +72,7 @@ func describeOverlap(budgets []BudgetStatus) string {
 
 // describeWithAdvice describes the budget. For a budget that never allows a disruption, the text includes the remedy.
 func (b BudgetStatus) describeWithAdvice() string {
-	if b.Never {
+	if b.NeverAllows {
 		return b.String() + "; change the budget, add replicas, or give the namespace the rule delete with a reason"
 	}
 	return b.String()

@@ -34,7 +34,7 @@ func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
-	if err := o.policy.Validate(); err != nil {
+	if err := o.policy.Check(); err != nil {
 		return lifecycle.Wrap(err, op, node)
 	}
 	d := newDrainer(api, node, o)

@@ -193,7 +193,7 @@ func TestBudgetThatNeverAllows(t *testing.T) {
 		want := []kube.Blocker{{
 			Pod: kube.PodRef{Namespace: "shop", Name: "db-0", UID: "uid-shop/db-0"}, Owner: "StatefulSet/db", Since: began,
 			Reason:  "budget db never allows a disruption: it needs 2 healthy of 2 pods; change the budget, add replicas, or give the namespace the rule delete with a reason",
-			Budgets: []kube.BudgetStatus{{Name: "db", Healthy: 2, Desired: 2, Expected: 2, Never: true}},
+			Budgets: []kube.BudgetStatus{{Name: "db", Healthy: 2, Desired: 2, Expected: 2, NeverAllows: true}},
 		}}
 		require.Empty(t, cmp.Diff(want, s.Blockers))
 		require.ErrorContains(t, err, "shop/db-0 (StatefulSet/db): budget db never allows a disruption: it needs 2 healthy of 2 pods")

@@ -65,7 +65,7 @@ func wouldReturnAfterEviction(pod Pod, on Node) bool {
 
 // isStranded reports whether [SkipStrandedPods] applies to the pod. The zero Node is a deleted one.
 func (o options) isStranded(pod Pod, on Node) bool {
-	grace := pod.Grace
+	grace := pod.GracePeriod
 	if g := o.policy.gracePeriod(); g != nil {
 		grace = *g
 	}

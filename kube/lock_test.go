@@ -128,11 +128,11 @@ func TestAttachedVolumesIgnoresPodsThatStay(t *testing.T) {
 func TestSkipStrandedPods(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, w *fakes.Cluster) {
 		ctx, api, k := t.Context(), w.Kube(), w.Kubernetes()
-		slow := k.AddPod(newTestPod("db/slow", "StatefulSet/db", func(p *kube.Pod) { p.Grace = 3 * time.Minute }))
+		slow := k.AddPod(newTestPod("db/slow", "StatefulSet/db", func(p *kube.Pod) { p.GracePeriod = 3 * time.Minute }))
 		k.StopKubelet(here)
 		began := time.Now()
 		require.NoError(t, kube.Drain(ctx, api, here, kube.SkipStrandedPods()))
-		require.InDelta(t, slow.Grace, time.Since(began), float64(5*time.Second))
+		require.InDelta(t, slow.GracePeriod, time.Since(began), float64(5*time.Second))
 		p, err := kube.Predict(ctx, api, here, kube.SkipStrandedPods())
 		require.NoError(t, err)
 		require.True(t, p.IsEmpty())

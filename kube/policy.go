@@ -56,8 +56,8 @@ func (p Policy) gracePeriod() *time.Duration {
 	return &d
 }
 
-// Validate returns an Invalid error if the policy has an unknown action, the action Delete without a Reason, or a grace period below one second.
-func (p Policy) Validate() error {
+// Check returns an Invalid error if the policy has an unknown action, the action Delete without a Reason, or a grace period below one second.
+func (p Policy) Check() error {
 	const op = "kube.Policy"
 	if p.GraceSeconds != nil && *p.GraceSeconds < 1 {
 		return lifecycle.OpErrorf(lifecycle.Invalid, op,

@@ -19,14 +19,14 @@ type Prediction struct {
 
 // PodForecast describes what a drain would do with one pod.
 type PodForecast struct {
-	Pod       PodRef         `json:"pod"`
-	Owner     string         `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
-	Action    DrainBehavior  `json:"action"`
-	Reason    string         `json:"why,omitempty"`
-	Blocked   bool           `json:"blocked,omitempty"`   // the budgets do not allow evicting this pod along with the node's other pods
-	Budgets   []BudgetStatus `json:"budgets,omitempty"`   // the budgets that cover the pod
-	LocalData []string       `json:"localData,omitempty"` // emptyDir volumes, whose data would be lost
-	Returns   bool           `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
+	Pod         PodRef         `json:"pod"`
+	Owner       string         `json:"owner,omitempty"` // the pod's controller: "ReplicaSet/x"; or empty
+	Action      DrainBehavior  `json:"action"`
+	Reason      string         `json:"why,omitempty"`
+	Blocked     bool           `json:"blocked,omitempty"`   // the budgets do not allow evicting this pod along with the node's other pods
+	Budgets     []BudgetStatus `json:"budgets,omitempty"`   // the budgets that cover the pod
+	LocalData   []string       `json:"localData,omitempty"` // emptyDir volumes, whose data would be lost
+	WouldReturn bool           `json:"returns,omitempty"`   // the pod tolerates the cordon, and would come back
 }
 
 // BlockedPods returns the pods that have to wait for their budgets.
@@ -46,7 +46,7 @@ func (p *Prediction) IsEmpty() bool {
 
 // RemainingPods returns the pods that a drain would still have to remove from the node.
 func (p *Prediction) RemainingPods() []PodForecast {
-	return p.filterPods(func(f PodForecast) bool { return f.Action != BehaviorSkip && !f.Returns })
+	return p.filterPods(func(f PodForecast) bool { return f.Action != BehaviorSkip && !f.WouldReturn })
 }
 
 func (p *Prediction) filterPods(f func(PodForecast) bool) []PodForecast {
@@ -76,7 +76,7 @@ func Predict(ctx context.Context, api API, node string, opts ...Option) (*Predic
 		return nil, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
-	if err := o.policy.Validate(); err != nil {
+	if err := o.policy.Check(); err != nil {
 		return nil, lifecycle.Wrap(err, op, node)
 	}
 	ctx, cancel := context.WithTimeout(ctx, o.timeout)
@@ -108,7 +108,7 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 		if f.Action == BehaviorWait && o.isStranded(pod, n) {
 			f.Action, f.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
 		}
-		if f.Returns = f.Action != BehaviorSkip && wouldReturnAfterEviction(pod, n); f.Returns && f.Reason == "" {
+		if f.WouldReturn = f.Action != BehaviorSkip && wouldReturnAfterEviction(pod, n); f.WouldReturn && f.Reason == "" {
 			f.Reason = "the pod tolerates the cordon, and would come back"
 		}
 		if f.Action != BehaviorSkip && !pod.IsFinished() {

@@ -49,7 +49,7 @@ func TestPredictBudgets(t *testing.T) {
 	pending := func(p *kube.Pod) { p.Phase = kube.Pending }
 	one := func(b kube.Budget) []kube.Budget { return []kube.Budget{b} }
 	always := newTestBudget("db", "db", 0, 1, 2, 3)
-	always.UnhealthyAlways = true
+	always.AlwaysEvictUnhealthy = true
 	elsewhereNS := newTestBudget("db", "db", 0, 3, 3, 3)
 	elsewhereNS.Namespace = "other"
 	nothing := newTestBudget("db", "db", 0, 3, 3, 3)
@@ -100,7 +100,7 @@ func TestPredictBudgets(t *testing.T) {
 			require.Equal(t, row.blocked, len(got.BlockedPods()) == 1)
 			if row.blocked || row.action == kube.BehaviorDelete {
 				require.NotEmpty(t, f.Reason)
-				require.Equal(t, row.never, f.Budgets[0].Never)
+				require.Equal(t, row.never, f.Budgets[0].NeverAllows)
 			}
 			require.NoError(t, got.Err())
 			assertNoWrites(t, c)
@@ -126,7 +126,7 @@ func TestPolicyIsJSON(t *testing.T) {
 	var p kube.Policy
 	text := `{"graceSeconds":30,"emptyDir":true,"namespaces":{"ci":{"action":"delete","reason":"CHG-1"},"lab":{"action":"skip"}}}`
 	require.NoError(t, json.Unmarshal([]byte(text), &p))
-	require.NoError(t, p.Validate())
+	require.NoError(t, p.Check())
 	again, err := json.Marshal(p)
 	require.NoError(t, err)
 	require.JSONEq(t, text, string(again))

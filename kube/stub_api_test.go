@@ -75,7 +75,7 @@ func newTestPod(name, owner string, more ...func(*kube.Pod)) kube.Pod {
 	ns, short, _ := strings.Cut(name, "/")
 	p := kube.Pod{
 		Meta: kube.Meta{Namespace: ns, Name: short, UID: "uid-" + name, Labels: map[string]string{"app": strings.TrimRight(short, "-0123456789")}},
-		Node: here, Phase: kube.Running, Conditions: readyCondition("True"), Grace: 30 * time.Second,
+		Node: here, Phase: kube.Running, Conditions: readyCondition("True"), GracePeriod: 30 * time.Second,
 	}
 	if kind, of, ok := strings.Cut(owner, "/"); ok {
 		p.Owners = []kube.Owner{{APIVersion: "apps/v1", Kind: kind, Name: of, UID: "uid-" + of, Controller: true}}

@@ -16,7 +16,7 @@
 //
 // The workflow "default" is [ncn.Maintain]: a host is drained, gets its actions, and is uncordoned when
 // it is back. An action may restart its host, if the restart begins, or is scheduled with shutdown(8),
-// within 30 seconds (6 times Site.Settle) after the action ends. The gate "safe-to-stop" is checked before
+// within 30 seconds (6 times Site.SettleTime) after the action ends. The gate "safe-to-stop" is checked before
 // each action. A host that works is uncordoned also when the session fails or is canceled. The first
 // failure ends the session, and [job.Service.Retry] resumes at the step that failed.
 package maintenance

@@ -24,7 +24,7 @@ func ExampleKind() {
 	}}
 
 	site := fakes.New(fakes.Layout{Workers: 2, Pace: 1000}).Site()
-	site.Settle, site.PollInterval = time.Millisecond, 10*time.Millisecond
+	site.SettleTime, site.PollInterval = time.Millisecond, 10*time.Millisecond
 	jobs := job.New(site.Journal, maintenance.Kind(maintenance.Config{
 		Site: site, Plugins: map[string]maintenance.Plugin{"license": license},
 	}))

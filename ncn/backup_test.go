@@ -103,8 +103,8 @@ func TestBackupContents(t *testing.T) {
 		"storage":                          {node: "ncn-s001", files: ceph, other: sat},
 		"storage, without its state":       {node: "ncn-s001", files: fileContents{"etc/ceph/ceph.conf": "c"}, says: `the required path "var/lib/ceph" does not exist on the node`},
 		"storage, without its keys":        {node: "ncn-s001", files: fileContents{"var/lib/ceph/x": "x"}, says: `the required path "etc/ceph" does not exist on the node`},
-		"storage, with a link out of it":   {node: "ncn-s001", files: mergeFiles(ceph, fileContents{"var/lib/ceph/x": "-> /root/.ssh/id_rsa"}), says: "backup.LinksTo"},
-		"worker, with a link like storage": {node: "ncn-w001", files: fileContents{"root/.ssh/config": "-> /etc/ceph/ceph.conf"}, says: "backup.LinksTo"},
+		"storage, with a link out of it":   {node: "ncn-s001", files: mergeFiles(ceph, fileContents{"var/lib/ceph/x": "-> /root/.ssh/id_rsa"}), says: "backup.AllowLinksTo"},
+		"worker, with a link like storage": {node: "ncn-w001", files: fileContents{"root/.ssh/config": "-> /etc/ceph/ceph.conf"}, says: "backup.AllowLinksTo"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestBackupPaths(t *testing.T) {
 		}
 		require.Subset(t, paths, []string{"root/.ssh/id_rsa", "opt/site/a", "srv/b"})
 
-		site.BackupOptions = []backup.Option{backup.Require("/nothing")}
+		site.BackupOptions = []backup.Option{backup.RequirePaths("/nothing")}
 		err = ncn.Backup(t.Context(), host, ncn.Paths("nothing"))
 		require.ErrorContains(t, err, `the required path "nothing" does not exist on the node`)
 		require.NoError(t, ncn.Backup(t.Context(), host, ncn.Paths("srv/b")), "it is required where it is asked for")
@@ -201,9 +201,9 @@ func TestSiteBackupOptions(t *testing.T) {
 			return lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 		}
 		require.ErrorContains(t, all(), "backup.AllowSetID")
-		require.ErrorContains(t, all(backup.AllowSetID("/opt/site")), "backup.LinksTo")
+		require.ErrorContains(t, all(backup.AllowSetID("/opt/site")), "backup.AllowLinksTo")
 		require.Equal(t, 1, m.Generation())
-		require.NoError(t, all(backup.AllowSetID("/opt/site"), backup.LinksTo("/srv")))
+		require.NoError(t, all(backup.AllowSetID("/opt/site"), backup.AllowLinksTo("/srv")))
 		require.Equal(t, 2, m.Generation())
 		f, err := m.Lstat("/opt/site/tool")
 		require.NoError(t, err)

@@ -44,7 +44,7 @@ func (s sourceSelector) selectSource(ctx context.Context, choice string, erases 
 	}
 	// Only a running Ceph shows that the files of a storage node are complete.
 	canKeep := f.Boot != "" && (f.Node.Role != lifecycle.Storage || s.inspected.Wiped == "" && s.inspected.Ceph != "")
-	isSpent := f.Follows != "" && slices.Contains(s.files.Last.Runs, f.Follows) // the choice referred to the system that was erased since
+	isSpent := f.ReplacesRun != "" && slices.Contains(s.files.Last.Runs, f.ReplacesRun) // the choice referred to the system that was erased since
 	switch {
 	case s.files.Ambiguity != "" && choice == CurrentFiles && canKeep && !isSpent:
 		f.Source, f.SourceIsChosen = CurrentFiles, true

@@ -47,7 +47,7 @@ func TestResumedRebuildRestoresNoOutdatedLabel(t *testing.T) {
 
 func TestChoiceOfTheCurrentFilesRemovesNoBackup(t *testing.T) {
 	runOnKubeRoles(t, func(t *testing.T, p *nodeFixture) {
-		p.site.Retain = &backup.RetentionPolicy{Last: 1}
+		p.site.Retention = &backup.RetentionPolicy{KeepLast: 1}
 		p.writeFile("old")
 		p.reinstallWithoutRestore()
 		p.writeFile("new")

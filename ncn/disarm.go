@@ -57,8 +57,8 @@ func (r *factReader) findInterruptedRun(ctx context.Context) (err error) {
 	return r.site.checkNotDriven(ctx, []string{node})
 }
 
-// shareWithInterruptedRun gives a disarm plan a separate lock. Each of its steps takes the node's lock only while it runs.
-func (p *planner) shareWithInterruptedRun(plan *lifecycle.Plan) {
+// useSeparateLock gives a disarm plan a separate lock. Each of its steps takes the node's lock only while it runs.
+func (p *planner) useSeparateLock(plan *lifecycle.Plan) {
 	if p.facts.HeldBy == "" || isNil(p.site.Journal) {
 		return
 	}

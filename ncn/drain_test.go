@@ -79,7 +79,7 @@ func TestDrainBlocked(t *testing.T) {
 		began := time.Now()
 		var told time.Duration
 		site := w.Site()
-		site.Observe = func(e lifecycle.Event) {
+		site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait && told == 0 && containsAll(e.Detail, "user/db-0", "db-never", "StatefulSet/db") {
 				told = time.Since(began)
 			}
@@ -90,7 +90,7 @@ func TestDrainBlocked(t *testing.T) {
 		require.ErrorAs(t, err, &stuck)
 		require.Len(t, stuck.Blockers, 1)
 		require.Equal(t, "user/db-0", stuck.Blockers[0].Pod.String())
-		require.True(t, stuck.Blockers[0].Budgets[0].Never)
+		require.True(t, stuck.Blockers[0].Budgets[0].NeverAllows)
 		require.Positive(t, told)
 		require.LessOrEqual(t, told, 4*time.Second, "one poll, which is 2 s, after the first refusal")
 		require.InDelta(t, 120, time.Since(began).Seconds(), 10)

@@ -170,6 +170,6 @@ func newFastCluster(l fakes.Layout) *fakes.Cluster {
 }
 
 func withShortWaits(site *ncn.Site) *ncn.Site {
-	site.Settle, site.PollInterval = time.Millisecond, time.Millisecond
+	site.SettleTime, site.PollInterval = time.Millisecond, time.Millisecond
 	return site
 }

@@ -68,7 +68,7 @@ func (p *planner) addPlatformSteps(r *runbook) {
 	restarts := f.isCSMOutage(op) && (r.hasStep("power-on") || r.hasStep("reboot"))
 	if restarts || op == OpWipe {
 		csm := p.newPlatform()
-		r.checkAtPlanning(csm.CheckHold, csm.CheckPrerequisites)
+		r.checkAtPlanning(csm.CheckNotExcluded, csm.CheckPrerequisites)
 		r.insertBeforeOutage(csm.BeforeOutageSteps()...)
 	}
 	if restarts {
@@ -82,7 +82,7 @@ func (p *planner) addPlatformSteps(r *runbook) {
 func (p *planner) addAfterBootSteps(r *runbook) {
 	f, n, csm := p.facts, p.newNode(), p.newPlatform()
 	// CSM does not wait for the storage nodes of 1.2.
-	awaitsCFS := f.Node.Role != lifecycle.Storage || !strings.HasPrefix(csm.Next, boot.OldImages)
+	awaitsCFS := f.Node.Role != lifecycle.Storage || !strings.HasPrefix(csm.NextImage, boot.OldImages)
 	if f.usesTransport(viaCFS) && awaitsCFS && !r.hasStep("configured") {
 		r.insertBefore([]string{"docs", "validate", "wait-healthy"}, n.services.ConfiguredStep())
 	}

@@ -38,11 +38,11 @@ type Facts struct {
 
 	recoveryState
 
-	Kube        kube.NodeSnapshot    `json:"kube,omitzero"`        // the node in Kubernetes; zero if it is not there
-	LeftBy      string               `json:"leftBy,omitempty"`     // the ended run that left the node cordoned
-	Optional    []string             `json:"optional,omitempty"`   // optional transports of the site that the plan uses
-	Images      []string             `json:"images,omitempty"`     // images that the other workers must have
-	Projections services.Projections `json:"projections,omitzero"` // whether the node projected content (CPS)
+	Kube               kube.NodeSnapshot    `json:"kube,omitzero"`        // the node in Kubernetes; zero if it is not there
+	CordonedByRun      string               `json:"leftBy,omitempty"`     // the ended run that left the node cordoned
+	OptionalTransports []string             `json:"optional,omitempty"`   // optional transports of the site that the plan uses
+	Images             []string             `json:"images,omitempty"`     // images that the other workers must have
+	Projections        services.Projections `json:"projections,omitzero"` // whether the node projected content (CPS)
 
 	Etcd *Member `json:"etcd,omitempty"` // the etcd member of a master
 	OSDs *OSDs   `json:"osds,omitempty"` // the OSDs that the plan destroys
@@ -52,13 +52,13 @@ type Facts struct {
 
 	Docs *DocsFile `json:"docs,omitempty"` // the package to install
 
-	InUpgrade bool   `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade
-	Follows   string `json:"follows,omitempty"`   // the failed run of the same job that this plan replaces
-	UpToDate  bool   `json:"upToDate,omitempty"`  // the job's work is done on the node, so the plan only verifies it
-	HeldBy    string `json:"heldBy,omitempty"`    // for a disarm: the interrupted run that holds the node's lock
+	InUpgrade   bool   `json:"inUpgrade,omitempty"` // the rebuild is part of an upgrade
+	ReplacesRun string `json:"follows,omitempty"`   // the failed run of the same job that this plan replaces
+	UpToDate    bool   `json:"upToDate,omitempty"`  // the job's work is done on the node, so the plan only verifies it
+	HeldBy      string `json:"heldBy,omitempty"`    // for a disarm: the interrupted run that holds the node's lock
 
-	Fetched  int64       `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
-	Previous *BootParams `json:"previous,omitempty"` // the old boot parameters, for restoring them by hand
+	LastFetch int64       `json:"fetched,omitempty"`  // when the node last fetched its boot script, in Unix seconds
+	Previous  *BootParams `json:"previous,omitempty"` // the old boot parameters, for restoring them by hand
 }
 
 type (
@@ -138,7 +138,7 @@ func (f Facts) erasedAtBoot() []Disk {
 func (f Facts) nextImage(wanted *bss.Image) string {
 	switch {
 	case wanted != nil:
-		return boot.ImagePath(wanted.Server(""))
+		return boot.ImagePath(wanted.MetalServer(""))
 	case f.Previous != nil:
 		return boot.ImageOf(f.Previous.Params)
 	}
@@ -151,7 +151,7 @@ func (f Facts) installsSystem(op Op) bool {
 }
 
 // usesTransport reports whether the plan uses an optional transport, which the site had at planning.
-func (f Facts) usesTransport(field string) bool { return slices.Contains(f.Optional, field) }
+func (f Facts) usesTransport(field string) bool { return slices.Contains(f.OptionalTransports, field) }
 
 // newMachine returns the node, with the identity that it had at planning.
 func (f Facts) newMachine(s *Site) machine.Machine {

@@ -20,7 +20,7 @@ import (
 func isArmed(t *testing.T, w *fakes.Cluster, node string) bool {
 	e, err := w.BSS().Get(t.Context(), w.Machine(node).XName())
 	require.NoError(t, err)
-	return bss.Armed(e)
+	return bss.IsArmed(e)
 }
 
 func countCalls(w *fakes.Cluster, op fakes.Op, detail string) int {

@@ -21,7 +21,7 @@ func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 	o := newOptions(opts)
 	gates, node, err := h.findGates(ctx, o.spec.Drain)
 	if err = cmp.Or(err, o.checkOnlyField("Draining", func(s *Spec) { s.Drain = nil })); err == nil {
-		err = gates.MayBegin(ctx, node)
+		err = gates.CheckCanStart(ctx, node)
 	}
 	if err == nil {
 		err = gates.CheckEvictable(ctx, node)
@@ -81,7 +81,7 @@ func IsBack(ctx context.Context, h Host) error {
 }
 
 // WaitUntilUp waits until the node answers, is not shutting down, and has stayed on one boot for 6
-// times [Site.Settle]. Call WaitUntilUp after a command that may restart the node.
+// times [Site.SettleTime]. Call WaitUntilUp after a command that may restart the node.
 //
 // Errors: Timeout (after [Timeouts.Boot]), Invalid, NotFound.
 func (h Host) WaitUntilUp(ctx context.Context) error {
@@ -128,7 +128,7 @@ func (s *Site) gateTransports(role lifecycle.Role) []string {
 // newGate returns the gates of a fenced site. drain may be nil.
 func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
-		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, Poll: s.pollInterval(), Steady: 6 * s.settleTime(),
+		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(), MinUptime: 6 * s.settleTime(),
 		Drain: []kube.Option{kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods()},
 		Ceph:  s.newCephClient().HostStatus, HasEnded: s.hasEnded, Timeouts: s.Timeouts.stepTimeouts(),
 	}

@@ -39,11 +39,11 @@ func TestParseGoss(t *testing.T) {
 		want ncn.Answer
 	}{
 		"version 0.4": {goss04, ncn.Answer{Started: start, Tests: []ncn.Test{
-			{Title: "Kubernetes: nodes are ready", Resource: "Command: k8s_nodes: exit-status", Passed: true, Took: 500 * time.Millisecond},
-			{Title: "Command: clock: exit-status", Resource: "Command: clock: exit-status", Message: "Command: clock: exit-status: Expected 1 to equal 0", Took: 7},
+			{Title: "Kubernetes: nodes are ready", Resource: "Command: k8s_nodes: exit-status", Passed: true, Duration: 500 * time.Millisecond},
+			{Title: "Command: clock: exit-status", Resource: "Command: clock: exit-status", Message: "Command: clock: exit-status: Expected 1 to equal 0", Duration: 7},
 			{Title: "clock", Resource: "Command: clock: stdout", Skipped: true},
 		}}},
-		"version 0.3": {goss03, ncn.Answer{Tests: []ncn.Test{{Title: "A", Resource: "Command: a: exit-status", Passed: true, Took: 12}}}},
+		"version 0.3": {goss03, ncn.Answer{Tests: []ncn.Test{{Title: "A", Resource: "Command: a: exit-status", Passed: true, Duration: 12}}}},
 		"an error in a test that says it passed": {gossOutputWithOneTest(`{"successful":true,"result":0,"resource-id":"a","err":"no such file"}`, 0),
 			ncn.Answer{Tests: []ncn.Test{{Title: "a", Resource: "a", Message: "no such file"}}}},
 		"an error that is an object": {gossOutputWithOneTest(`{"successful":true,"result":0,"resource-id":"a","err":{}}`, 0),
@@ -114,7 +114,7 @@ func FuzzParseGoss(f *testing.F) {
 		for _, test := range a.Tests {
 			require.False(t, test.Passed && test.Skipped)
 			require.Equal(t, test.Failed(), test.Message != "")
-			require.GreaterOrEqual(t, test.Took, time.Duration(0))
+			require.GreaterOrEqual(t, test.Duration, time.Duration(0))
 			for _, s := range []string{test.Title, test.Resource, test.Message} {
 				require.LessOrEqual(t, len(s), 500)
 				require.True(t, utf8.ValidString(s))

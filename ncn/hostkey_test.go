@@ -80,7 +80,7 @@ func (s *hostKeyFixture) mismatchKey() {
 }
 
 func (s *hostKeyFixture) beforeStep(step string, f func()) {
-	s.site.Observe = func(e lifecycle.Event) {
+	s.site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventStep && e.Step == step {
 			f()
 		}
@@ -123,7 +123,7 @@ func TestRebootWithoutPhoneHome(t *testing.T) {
 		runHostKeyTest(t, node, node, false, func(t *testing.T, s *hostKeyFixture) {
 			old := s.machine.BootID()
 			s.site.HostKeys = ncn.HostKeyAnnounced // not used by a reboot
-			s.site.Observe = func(e lifecycle.Event) { require.NotContains(t, e.Step, "host-key") }
+			s.site.Observer = func(e lifecycle.Event) { require.NotContains(t, e.Step, "host-key") }
 			require.NoError(t, ncn.Reboot(t.Context(), s.host))
 			require.NotEqual(t, old, s.machine.BootID())
 			require.Empty(t, s.stored)

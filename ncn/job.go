@@ -206,7 +206,7 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlier ...string)
 	planner := newPlanner(b.site, b.spec, b.hooks)
 	planner.reader.inJob = b.inJob
 	if len(earlier) > 0 {
-		planner.facts.Follows = earlier[len(earlier)-1]
+		planner.facts.ReplacesRun = earlier[len(earlier)-1]
 	}
 	isUpToDate, err := b.isUpToDate(ctx, m.Host, earlier)
 	if err != nil {

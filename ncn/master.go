@@ -22,7 +22,7 @@ func (p *planner) masterProcedure() procedure {
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
 			optional: []string{viaChecks},
-			reads:    r.readsToRebuild(r.readKubeNode, r.unlessFinishing(r.readMember)),
+			reads:    r.rebuildReads(r.readKubeNode, r.skipIfFinishOnly(r.readMember)),
 			runbook:  selectRebuildRunbook(p, p.newMasterRunbooks, masterRunbooks.planRebuild, masterRunbooks.planRebuildUnreachable, masterRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
@@ -42,7 +42,7 @@ func (p *planner) masterProcedure() procedure {
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
-			reads:   r.readsToWipe(r.readKubeNode, r.readMember),
+			reads:   r.wipeReads(r.readKubeNode, r.readMember),
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planWipe),
 		}
 	case OpPostRebuildKube:

@@ -36,7 +36,7 @@ func requireMasters(t *testing.T, w *fakes.Cluster, names ...string) {
 	require.NoError(t, err)
 	var got []string
 	for _, m := range members {
-		require.True(t, m.Healthy, "%s: %s", m, m.Why)
+		require.True(t, m.Healthy, "%s: %s", m, m.Reason)
 		got = append(got, m.Name)
 	}
 	require.ElementsMatch(t, names, got)

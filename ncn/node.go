@@ -48,7 +48,7 @@ func (p *planner) newNode() node {
 		state:    f.recoveryState,
 		machine:  m,
 		outage:   gate.NewOutage(s.newGate(p.spec.Drain), f.Node, bootTimeout),
-		kube:     kubenode.Node{API: s.Kube, Machine: m, Memory: f.Kube, LeftBy: f.LeftBy, HasEnded: s.hasEnded},
+		kube:     kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun, HasEnded: s.hasEnded},
 		services: p.newServices(),
 		files:    p.newBackup(),
 		disks:    disk.Wiper{Machine: m, Selection: f.Selection},
@@ -63,7 +63,7 @@ func (p *planner) newNode() node {
 	n.backupBeforeErasing = n.files.BackupStep(p.checkFilesUnchanged, p.checkLabelsUnchanged)
 	n.checkSaved, n.kube.MayRemove = step.All(n.files.CheckSaved, p.checkLabelsUnchanged), p.checkLabelsUnchanged
 	if f.Finishes {
-		n.kube.Memory.UID = "" // the plan removes no Node
+		n.kube.Snapshot.UID = "" // the plan removes no Node
 	}
 	if s.Exec != nil {
 		n.kube.IsBack = func(ctx context.Context) error { return n.outage.Cluster.IsBack(ctx, f.Node) }
@@ -77,8 +77,8 @@ func (p *planner) newNode() node {
 		GoesDown: p.spec.Op.returnsNodeToService(), RemovesNode: reinstalls,
 	}
 	n.restart = &boot.Restart{
-		Machine: m, BMC: n.bmc, BSS: s.BSS, Settle: s.settleTime(), Timeout: bootTimeout,
-		LastFetch: f.Fetched, Image: f.nextImage(p.spec.Image), HostKey: f.HostKey,
+		Machine: m, BMC: n.bmc, BSS: s.BSS, SettleTime: s.settleTime(), Timeout: bootTimeout,
+		LastFetch: f.LastFetch, Image: f.nextImage(p.spec.Image), HostKey: f.HostKey,
 		Installs: f.Previous != nil && (installs || p.spec.AllowErase), MustErase: f.Unreachable,
 	}
 	if n.restart.MayCutPower = n.outage.CanSpare; n.drain.GoesDown {
@@ -111,9 +111,9 @@ func (p *planner) newBackup() files.Backup {
 	b := files.Backup{
 		Machine: f.newMachine(s), Store: s.Backups, Options: s.BackupOptionsOf(f.Node),
 		Prefix: f.Backup, Record: f.Record, Source: f.Source, Installs: f.LacksFiles || p.spec.Op == OpRebuild,
-		Info:     backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
-		IsChosen: f.SourceIsChosen,
-		Prune:    func(ctx context.Context) error { return s.removeOldBackups(ctx, f) },
+		Info:              backup.Info{Host: f.Node.Name, XName: f.Node.XName, Run: f.Plan, Created: f.Planned},
+		HasExplicitSource: f.SourceIsChosen,
+		Prune:             func(ctx context.Context) error { return s.removeOldBackups(ctx, f) },
 	}
 	if f.Finishes {
 		b.Prefix = ""
@@ -124,7 +124,7 @@ func (p *planner) newBackup() files.Backup {
 func (p *planner) newParams() boot.Params {
 	f := p.facts
 	params := boot.Params{
-		Machine: p.facts.newMachine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, Arms: p.spec.Op == OpRebuild && !f.Finishes,
+		Machine: p.facts.newMachine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, MayArm: p.spec.Op == OpRebuild && !f.Finishes,
 		Running: boot.System{Wiped: f.Wiped, LiveDir: f.LiveDir, RunningImage: f.RunningImage},
 	}
 	if !f.NoBSS {
@@ -140,7 +140,7 @@ func (p *planner) newValidator() *goss.Validator {
 	args := cmp.Or(p.spec.Validate, &ValidateArgs{})
 	return &goss.Validator{
 		Machine: p.facts.newMachine(p.site), Checks: p.site.Checks, Credentials: p.site.Credentials,
-		Suites: args.Suites, Window: args.retryWindow(p.site.Timeouts.Validation), Report: p.hooks.report, Kube: p.site.Kube,
+		Suites: args.Suites, RetryWindow: args.retryWindow(p.site.Timeouts.Validation), Report: p.hooks.report, Kube: p.site.Kube,
 		Waiver: func(title string) string { return p.spec.Waive[waiveTest+title] },
 	}
 }

@@ -17,14 +17,14 @@ import (
 
 // NodeState is the current state of a node. A field is empty if the site lacks the transport for it, or if that source is listed in Errors.
 type NodeState struct {
-	Node  string         `json:"node"`
-	Role  lifecycle.Role `json:"role"`
-	XName string         `json:"xname,omitempty"`
-	BMC   string         `json:"bmc,omitempty"` // address
-	Power power.State    `json:"power,omitempty"`
-	Armed bool           `json:"armed,omitempty"` // the next boot erases the disks
-	Runs  string         `json:"runs,omitempty"`  // image of the running system
-	Boots string         `json:"boots,omitempty"` // image of the next boot
+	Node         string         `json:"node"`
+	Role         lifecycle.Role `json:"role"`
+	XName        string         `json:"xname,omitempty"`
+	BMC          string         `json:"bmc,omitempty"` // address
+	Power        power.State    `json:"power,omitempty"`
+	Armed        bool           `json:"armed,omitempty"` // the next boot erases the disks
+	RunningImage string         `json:"runs,omitempty"`  // image of the running system
+	NextImage    string         `json:"boots,omitempty"` // image of the next boot
 	// Kubernetes is "ready", or tells why the node takes no pods. Storage nodes have no such state.
 	Kubernetes string `json:"kubernetes,omitempty"`
 	CordonedBy string `json:"cordonedBy,omitempty"` // a run, or "an administrator"
@@ -40,9 +40,9 @@ type NodeState struct {
 
 // Problem is a state in which a node must not stay.
 type Problem struct {
-	What   string `json:"what"`             // description, such as "its rebuild is not finished"
-	Repair Op     `json:"repair"`           // the operation that fixes the problem
-	Backup string `json:"backup,omitempty"` // prefix of the backup that has the node's files
+	Description string `json:"what"`             // description, such as "its rebuild is not finished"
+	Repair      Op     `json:"repair"`           // the operation that fixes the problem
+	Backup      string `json:"backup,omitempty"` // prefix of the backup that has the node's files
 	// Unreachable reports that the repair needs [Unreachable].
 	Unreachable bool `json:"unreachable,omitempty"`
 }
@@ -131,14 +131,14 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObserva
 	ask("bss", s.requireTransports(viaBSS) == nil && node.XName != "", func(ctx context.Context) error {
 		e, err := s.BSS.Get(ctx, node.XName)
 		if err == nil {
-			o.state.Armed, o.state.Boots, o.resetsOverlay = bss.Armed(e), boot.ImageOf(e.Params), boot.ResetsOverlay(e.Params)
+			o.state.Armed, o.state.NextImage, o.resetsOverlay = bss.IsArmed(e), boot.ImageOf(e.Params), boot.ResetsOverlay(e.Params)
 		}
 		return err
 	})
 	ask("node", s.requireTransports(viaExec) == nil && o.state.Power != power.Off, func(ctx context.Context) error {
 		id, err := s.newMachine(node).Identify(ctx)
 		if err == nil {
-			o.id, o.state.Runs = id, boot.ImageOf(id.CmdLine)
+			o.id, o.state.RunningImage = id, boot.ImageOf(id.CmdLine)
 		}
 		return err
 	})
@@ -170,26 +170,26 @@ func (o nodeObservation) listProblems() []Problem {
 		o.state.Armed || o.resetsOverlay
 	switch isWiped := o.id.Wiped != "" && o.id.Ceph == ""; {
 	case isWiped && (isStorage || o.state.Armed):
-		return []Problem{{What: "its disks are erased, and its next boot installs it", Repair: OpReboot, Backup: o.files.Source}}
+		return []Problem{{Description: "its disks are erased, and its next boot installs it", Repair: OpReboot, Backup: o.files.Source}}
 	case isWiped:
-		rebuild.What = "its disks are erased, and it is not armed for an installation"
+		rebuild.Description = "its disks are erased, and it is not armed for an installation"
 		return []Problem{rebuild}
 	case !answers && isHalfBuilt && wasAsked:
-		rebuild.What = "its disks may be erased, and it does not answer"
+		rebuild.Description = "its disks may be erased, and it does not answer"
 		if o.state.Armed {
-			return []Problem{{What: "it is armed: its next boot erases its disks", Repair: OpDisarm}, rebuild}
+			return []Problem{{Description: "it is armed: its next boot erases its disks", Repair: OpDisarm}, rebuild}
 		}
 		return []Problem{rebuild}
 	}
 	var all []Problem
 	add := func(holds bool, what string, repair Op) {
 		if holds {
-			all = append(all, Problem{What: what, Repair: repair})
+			all = append(all, Problem{Description: what, Repair: repair})
 		}
 	}
 	add(o.state.Armed, "it is armed: its next boot erases its disks", OpDisarm)
 	if answers && !o.files.OnNode {
-		all = append(all, Problem{What: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source})
+		all = append(all, Problem{Description: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source})
 	}
 	isUnfinished := answers && o.files.IsUnfinished()
 	add(o.resetsOverlay, "its next boot empties its file systems", OpPostRebuild)

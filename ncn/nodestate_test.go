@@ -26,8 +26,8 @@ func TestNodeStatesOfAHealthyCluster(t *testing.T) {
 		require.Len(t, states, 9)
 		for _, s := range states {
 			require.Empty(t, s.Problems, s.Node)
-			require.Equal(t, bootedImage(t, w, s.Node), s.Runs)
-			require.Equal(t, s.Runs, s.Boots)
+			require.Equal(t, bootedImage(t, w, s.Node), s.RunningImage)
+			require.Equal(t, s.RunningImage, s.NextImage)
 			require.Equal(t, s.Role != lifecycle.Storage, s.Kubernetes == "ready", s.Node)
 			require.Equal(t, s.Node == "ncn-w002", s.Errors["power"] != "", s.Node)
 			require.Equal(t, s.Node != "ncn-w002", s.Power == power.On, s.Node)

@@ -106,8 +106,8 @@ func opOfKind(kind string) Op {
 	return ""
 }
 
-// Uses reports whether the operation uses the field of [Spec] with that JSON name.
-func (o Op) Uses(field string) bool {
+// UsesField reports whether the operation uses the field of [Spec] with that JSON name.
+func (o Op) UsesField(field string) bool {
 	return slices.Contains(strings.Fields("op hosts role policy "+o.lookUpInfo().fields), field)
 }
 

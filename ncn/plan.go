@@ -93,7 +93,7 @@ func (p *planner) usableProcedure() (procedure, error) {
 	if err != nil {
 		return proc, err
 	}
-	return proc, p.site.requireTransports(slices.Concat(proc.needs, p.facts.Optional)...)
+	return proc, p.site.requireTransports(slices.Concat(proc.needs, p.facts.OptionalTransports)...)
 }
 
 // checkProcedure refuses, without I/O, a node on which the site cannot run the spec.
@@ -126,7 +126,7 @@ func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Pl
 		return nil, err
 	}
 	p.facts.Planned, p.facts.Plan = p.site.currentTime(), id
-	p.facts.Optional = slices.DeleteFunc(proc.optional, func(field string) bool { return p.site.requireTransports(field) != nil })
+	p.facts.OptionalTransports = slices.DeleteFunc(proc.optional, func(field string) bool { return p.site.requireTransports(field) != nil })
 	if err := step.All(proc.reads...)(ctx); err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (p *planner) assemblePlan(r runbook, args, facts json.RawMessage) (*lifecyc
 		return nil, err
 	}
 	p.guardLocalNode(plan)
-	p.shareWithInterruptedRun(plan)
+	p.useSeparateLock(plan)
 	return plan, nil
 }
 
@@ -193,7 +193,7 @@ func allStepIDs() []string {
 				facts.Node, facts.InUpgrade = lifecycle.Node{Name: m001, Role: role}, true
 				facts.Source = "any"
 				facts.Docs, facts.Etcd, facts.HostKey = &DocsFile{}, &Member{}, &HostKeyChange{}
-				facts.Optional = []string{viaCFS, viaCPS, viaChecks}
+				facts.OptionalTransports = []string{viaCFS, viaCPS, viaChecks}
 				facts.Platform = Features{ISCSI: true, Prechecks: true, ImageCleanup: true}
 				if role == lifecycle.Storage {
 					facts.Node.Name = "ncn-s001"

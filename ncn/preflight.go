@@ -29,17 +29,17 @@ type Tolerance struct {
 
 // NodeForecast predicts the effect of a [Spec] on a node if its run started now. Unknown values are empty. A node that is refused has the values that were read before the refusal.
 type NodeForecast struct {
-	Node      string         `json:"node"`
-	Role      lifecycle.Role `json:"role"`
-	XName     string         `json:"xname,omitempty"`
-	Kubelet   string         `json:"kubelet,omitempty"`   // kubelet version
-	APIServer string         `json:"apiServer,omitempty"` // API server version of a master
-	Runs      string         `json:"runs,omitempty"`      // running image
-	Boots     string         `json:"boots,omitempty"`     // image of the next boot
+	Node         string         `json:"node"`
+	Role         lifecycle.Role `json:"role"`
+	XName        string         `json:"xname,omitempty"`
+	Kubelet      string         `json:"kubelet,omitempty"`   // kubelet version
+	APIServer    string         `json:"apiServer,omitempty"` // API server version of a master
+	RunningImage string         `json:"runs,omitempty"`      // running image
+	NextImage    string         `json:"boots,omitempty"`     // image of the next boot
 
 	Erases       []Disk `json:"erases,omitempty"`       // disks that are erased while the node runs
 	ErasesAtBoot []Disk `json:"erasesAtBoot,omitempty"` // the system's disks, and those of destroyed OSDs
-	Keeps        []Disk `json:"keeps,omitempty"`        // the disks of a storage node's OSDs
+	KeptDisks    []Disk `json:"keeps,omitempty"`        // the disks of a storage node's OSDs
 	OSDs         []int  `json:"osds,omitempty"`         // IDs of the OSDs that are destroyed
 	// Armed reports that the node is armed already, so that its reboot erases all its disks.
 	Armed bool `json:"armed,omitempty"`
@@ -119,13 +119,13 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 		return err
 	})
 	f := NodeForecast{
-		Node: m.Host, Role: m.Role, XName: facts.Node.XName, Runs: facts.RunningImage, Armed: facts.Armed,
-		Boots:  facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.forNode(facts.Node).Image)),
-		Erases: facts.WipeTargets, ErasesAtBoot: facts.erasedAtBoot(), Keeps: facts.Kept,
+		Node: m.Host, Role: m.Role, XName: facts.Node.XName, RunningImage: facts.RunningImage, Armed: facts.Armed,
+		NextImage: facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.forNode(facts.Node).Image)),
+		Erases:    facts.WipeTargets, ErasesAtBoot: facts.erasedAtBoot(), KeptDisks: facts.Kept,
 		UpToDate: facts.UpToDate, Drains: p != nil && slices.Contains(stepIDs(p.Steps), "drain"),
 	}
 	if facts.OSDs != nil {
-		f.Keeps, f.OSDs = nil, facts.OSDs.All
+		f.KeptDisks, f.OSDs = nil, facts.OSDs.All
 	}
 	if f.Unreachable, f.Alive = facts.Unreachable, facts.Alive; facts.Source != facts.Backup {
 		f.Backup = facts.Source
@@ -165,7 +165,7 @@ func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) e
 	for i := range nodes {
 		f := &nodes[i]
 		if at := slices.IndexFunc(all, func(n kube.Node) bool { return n.Name == f.Node }); at >= 0 {
-			f.Kubelet = all[at].Kubelet
+			f.Kubelet = all[at].KubeletVersion
 		}
 		for _, pod := range servers.Pods {
 			if pod.Node == f.Node && len(pod.Containers) > 0 {

@@ -28,7 +28,7 @@ func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 	if err == nil {
 		p := newPlanner(h.site, o.spec, hooks{})
 		if err = p.checkUpgradePrerequisites(ctx, h.Name); err == nil {
-			err = p.newPlatform().CheckHold(ctx)
+			err = p.newPlatform().CheckNotExcluded(ctx)
 		}
 	}
 	return lifecycle.Wrap(err, "ncn.CheckPrerequisites", h.Name)
@@ -52,7 +52,7 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 
 // checkLaterRoles refuses the first node of an upgrade if the upgrade would halt at a later role. A half-rebuilt node is exempt.
 func (b batch) checkLaterRoles(ctx context.Context, first batchMember, f Facts) error {
-	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] || f.Platform.IsOut {
+	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] || f.Platform.IsOutOfService {
 		return nil
 	}
 	checked := []lifecycle.Role{first.Role}
@@ -77,12 +77,12 @@ func (p *planner) newPlatform() platform.Node {
 	n := platform.Node{
 		Machine: f.newMachine(s), Inventory: s.Inventory, Kube: s.Kube, BSS: s.BSS, CPS: s.CPS, Ceph: s.newCephClient(),
 		IsWaived: s.isWaived, Facts: f.Platform, SavedLabels: f.Kube.Labels,
-		Erases: p.spec.Op.Erases(), InUpgrade: f.InUpgrade, Width: p.width,
-		Running: f.RunningImage, Next: f.nextImage(p.spec.Image), HasDocsPackage: p.spec.Docs != "",
+		Erases: p.spec.Op.Erases(), InUpgrade: f.InUpgrade, MaxConcurrent: p.width,
+		RunningImage: f.RunningImage, NextImage: f.nextImage(p.spec.Image), HasDocsPackage: p.spec.Docs != "",
 		RenewsSessions: slices.Contains(f.Commands.After, platform.CheckISCSISessions),
 	}
 	if image := f.Record.Image; f.Unreachable && image != nil {
-		n.Running = boot.ImagePath(image.Server(""))
+		n.RunningImage = boot.ImagePath(image.MetalServer(""))
 	}
 	if s.IMS != nil {
 		n.ImageName = s.IMS.ImageName
@@ -92,7 +92,7 @@ func (p *planner) newPlatform() platform.Node {
 
 func (p *planner) detectPlatform(ctx context.Context) (err error) {
 	f := &p.facts
-	f.Platform.IsOut = f.HalfBuilt && !p.reader.isServingUnreachable
+	f.Platform.IsOutOfService = f.HalfBuilt && !p.reader.isServingUnreachable
 	if f.Platform, err = p.newPlatform().Detect(ctx); err != nil {
 		return err
 	}

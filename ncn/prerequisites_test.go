@@ -173,7 +173,7 @@ func TestUpgradeOfEachRelease(t *testing.T) {
 					want := map[bool]bss.Image{false: k8s, true: ceph}[roleByName(m.Name()) == ncn.Storage]
 					line, err := m.ReadFile("/proc/cmdline")
 					require.NoError(t, err)
-					require.Contains(t, string(line), want.Server(""))
+					require.Contains(t, string(line), want.MetalServer(""))
 					c, err := s.CFS.Component(t.Context(), m.XName())
 					require.NoError(t, err)
 					require.Equal(t, "management-25.3 configured", c.Desired+" "+string(c.Status), m.Name())

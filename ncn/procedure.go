@@ -114,16 +114,16 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 	return procedure{}
 }
 
-// readsToRebuild returns the reads of a rebuild, with those of the node's role in the middle.
-func (r *factReader) readsToRebuild(ofRole ...step.Check) []step.Check {
+// rebuildReads returns the reads of a rebuild, with those of the node's role in the middle.
+func (r *factReader) rebuildReads(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{
 		r.checkNotSelf, r.readDocs, r.readNodeToRebuild, r.selectRollbackImage, r.readBootParams, r.detectFinishOnly,
-		r.unlessFinishing(r.selectDisks),
+		r.skipIfFinishOnly(r.selectDisks),
 	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
 }
 
-// readsToWipe is readsToRebuild for a wipe.
-func (r *factReader) readsToWipe(ofRole ...step.Check) []step.Check {
+// wipeReads is rebuildReads for a wipe.
+func (r *factReader) wipeReads(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{r.checkNotSelf, r.readIdentity, r.selectDisks, r.readFiles, r.readBootParams},
 		ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
 }

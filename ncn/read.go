@@ -79,7 +79,7 @@ func (r *factReader) readRestartState(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		f.Armed = bss.Armed(e)
+		f.Armed = bss.IsArmed(e)
 	}
 	switch err := r.readIdentity(ctx); {
 	case err == nil:
@@ -157,7 +157,7 @@ func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	// A new installation does not inherit the cordon of a run, not even from the record of a backup.
 	isVoid := kube.CordonedInRun(n) && (f.installsSystem(r.spec.Op) || r.spec.Op == OpBackup)
 	if isVoid || isLeft && (!r.spec.Op.restartsInPlace() || opOfKind(ended).restartsInPlace()) {
-		f.Kube.Cordoned, f.Kube.CordonedBy, f.LeftBy = false, "", by
+		f.Kube.Cordoned, f.Kube.CordonedBy, f.CordonedByRun = false, "", by
 	}
 	r.addLostKubeState()
 	return nil
@@ -178,7 +178,7 @@ func (r *factReader) readProjections(ctx context.Context) (err error) {
 	}
 	f.Projections, err = services.ReadProjections(ctx, r.site.CPS, f.Node.Name)
 	isLost := r.isKubeLost || r.files.IsUnfinished() || r.inspected.Wiped != ""
-	f.Projections.Had, r.hasReadCPS = f.Projections.Had || isLost && r.files.Last.Projects, err == nil
+	f.Projections.WasProjector, r.hasReadCPS = f.Projections.WasProjector || isLost && r.files.Last.WasProjector, err == nil
 	return err
 }
 
@@ -194,7 +194,7 @@ func (r *factReader) readBootParams(ctx context.Context) error {
 			return err
 		}
 	}
-	f.Fetched, err = r.site.BSS.LastFetch(ctx, f.Node.XName, bss.BootScript)
+	f.LastFetch, err = r.site.BSS.LastFetch(ctx, f.Node.XName, bss.BootScript)
 	return err
 }
 
@@ -205,7 +205,7 @@ func (r *factReader) checkMayBootArmed(ctx context.Context) error {
 			return err
 		}
 	}
-	if bss.Armed(bss.Entry{Params: r.facts.Previous.Params}) && r.inspected.Wiped == "" && !r.spec.AllowErase {
+	if bss.IsArmed(bss.Entry{Params: r.facts.Previous.Params}) && r.inspected.Wiped == "" && !r.spec.AllowErase {
 		return lifecycle.Precondition.Errorf("metal.no-wipe is not 1, so that this boot would erase the node's disks, " +
 			"and the node shows no wipe; to keep them, disarm it (operation disarm); " +
 			"if it was wiped and does not answer since, allow the erasing (allowErase)")

@@ -165,11 +165,11 @@ func (r *factReader) isServing(ctx context.Context) bool {
 
 // isLeftDownByLastAttempt reports whether the job's failed run has taken the node down for a new installation, and the node was neither restored nor backed up since. The job's permission to erase the node then still applies. An SSH server that refuses the login must belong to the new installation.
 func (r *factReader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (bool, error) {
-	if r.facts.Follows == "" {
+	if r.facts.ReplacesRun == "" {
 		return false, nil
 	}
-	last, unread := r.site.loadRunFacts(ctx, r.facts.Follows)
-	status, err := lifecycle.StatusOf(ctx, r.site.Journal, r.facts.Follows)
+	last, unread := r.site.loadRunFacts(ctx, r.facts.ReplacesRun)
+	status, err := lifecycle.StatusOf(ctx, r.site.Journal, r.facts.ReplacesRun)
 	if err := errors.Join(unread, err); errors.As(err, new(*lifecycle.JournalOutageError)) {
 		return false, err
 	}
@@ -195,7 +195,7 @@ func (r *factReader) selectRollbackImage(context.Context) error {
 	if to == nil {
 		return lifecycle.Precondition.Errorf("no backup of the node names an earlier image; rebuild it with the image that you want")
 	}
-	if r.facts.RunningImage == boot.ImagePath(to.Server("")) && !r.facts.HalfBuilt && r.facts.Follows == "" {
+	if r.facts.RunningImage == boot.ImagePath(to.MetalServer("")) && !r.facts.HalfBuilt && r.facts.ReplacesRun == "" {
 		return lifecycle.Precondition.Errorf("the node runs its earlier image %s:%s already; to install it again, rebuild the node",
 			to.Path, to.Version)
 	}
@@ -207,7 +207,7 @@ func (r *factReader) selectRollbackImage(context.Context) error {
 func (r *factReader) detectFinishOnly(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
-	if f.Follows == "" || !isInstalled || f.RunningImage != f.nextImage(r.spec.Image) ||
+	if f.ReplacesRun == "" || !isInstalled || f.RunningImage != f.nextImage(r.spec.Image) ||
 		f.RunningImage != f.nextImage(nil) || r.spec.DestroyOSDs != (last.OSDs != nil) {
 		return nil
 	}
@@ -220,8 +220,8 @@ func (r *factReader) detectFinishOnly(ctx context.Context) error {
 	return nil
 }
 
-// unlessFinishing skips a read if the plan only finishes a rebuild, and so erases nothing.
-func (r *factReader) unlessFinishing(read func(context.Context) error) func(context.Context) error {
+// skipIfFinishOnly skips a read if the plan only finishes a rebuild, and so erases nothing.
+func (r *factReader) skipIfFinishOnly(read func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if r.facts.Finishes {
 			return nil
@@ -270,8 +270,8 @@ func (r *factReader) planBackupFor(ctx context.Context, choice string) error {
 		return nil
 	}
 	f.Record.Runs, f.Record.OSDs = []string{f.Plan}, f.OSDs
-	if f.LeftBy != "" {
-		f.Record.Runs = append(f.Record.Runs, f.LeftBy)
+	if f.CordonedByRun != "" {
+		f.Record.Runs = append(f.Record.Runs, f.CordonedByRun)
 	}
 	if next := parseImage(f.nextImage(r.spec.Image)); !f.RollsBack && next != nil && f.Record.Image != nil && *next != *f.Record.Image {
 		f.Record.Rollback = f.Record.Image
@@ -329,7 +329,7 @@ func (r *factReader) planRestore(ctx context.Context) error {
 
 func (r *factReader) setBackupPrefix() {
 	f := r.facts
-	f.Backup = backup.Prefix(f.Node.Name, files.NextTime(r.files.Backups, f.Planned), f.Plan)
+	f.Backup = backup.Prefix(f.Node.Name, files.NextBackupTime(r.files.Backups, f.Planned), f.Plan)
 	f.Newest, f.LacksFiles = r.files.Newest(), !r.files.OnNode
 }
 
@@ -361,7 +361,7 @@ func (r *factReader) updateRecord(source string) {
 		}
 	}
 	if r.hasReadCPS {
-		record.Projects = f.Projections.Had
+		record.WasProjector = f.Projections.WasProjector
 	}
 	f.Record = record
 }
@@ -416,7 +416,7 @@ func (r *factReader) readStateToRestore(ctx context.Context) error {
 		return err
 	}
 	r.facts.Kube.UID = "" // this plan removes no Node
-	r.facts.Projections.Node, r.facts.Projections.Had = r.facts.Node.Name, r.files.Last.Projects
+	r.facts.Projections.Node, r.facts.Projections.WasProjector = r.facts.Node.Name, r.files.Last.WasProjector
 	return nil
 }
 

@@ -126,7 +126,7 @@ func (p *nodeFixture) readFile() string {
 func (p *nodeFixture) runningImage() string {
 	states, err := p.site.NodeStates(p.t.Context(), p.name)
 	require.NoError(p.t, err)
-	return states[0].Runs
+	return states[0].RunningImage
 }
 
 func (p *nodeFixture) requireInService(text string) {
@@ -287,7 +287,7 @@ func TestRollbackOfANodeInService(t *testing.T) {
 	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 		first := p.runningImage()
 		require.NoError(t, p.runVerb(ncn.Rebuild, goodImage()))
-		p.site.Retain = &backup.RetentionPolicy{Last: 1}
+		p.site.Retention = &backup.RetentionPolicy{KeepLast: 1}
 		p.mustRunVerbs(ncn.Backup, ncn.Rebuild)
 		p.writeFile("newer")
 		p.mustRunVerbs(ncn.Rollback)
@@ -462,7 +462,7 @@ func TestCancelEndsTheWaitsForABoot(t *testing.T) {
 	runOnEachRole(t, func(t *testing.T, p *nodeFixture) {
 		p.BreakBootImage("boot-images/" + badImageID)
 		var booting time.Time
-		p.site.Observe = func(e lifecycle.Event) {
+		p.site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventStep && (e.Step == "boot" || e.Step == "final-host-key") {
 				booting = cmp.Or(booting, time.Now())
 				require.NoError(t, p.Journal().Signal(t.Context(), e.Run, lifecycle.Request{Action: lifecycle.ActionCancel}))

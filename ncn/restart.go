@@ -72,8 +72,8 @@ func (p *planner) newRestartRunbooks() restartRunbooks {
 		s.mayResetOverlays = f.AwaitsInstall || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
 	}
 	installs := f.installsSystem(p.spec.Op)
-	s.followsFailure = f.Follows != "" && !installs
-	switch wasArmed := f.Previous != nil && bss.Armed(bss.Entry{Params: f.Previous.Params}); {
+	s.followsFailure = f.ReplacesRun != "" && !installs
+	switch wasArmed := f.Previous != nil && bss.IsArmed(bss.Entry{Params: f.Previous.Params}); {
 	case installs && s.role == lifecycle.Storage:
 		s.mayBoot = s.storage.checkInstallKeepsOSDs
 	case installs && s.role == lifecycle.Master:
@@ -256,7 +256,7 @@ func (s restartRunbooks) addOutOfServiceSteps(r *runbook, canReturn step.Check) 
 	if s.role != lifecycle.Storage {
 		drain := n.drain.Step()
 		drain.Temporary = true
-		if n.kube.LeftBy != "" {
+		if n.kube.CordonedByRun != "" {
 			drain.Done = nil // the Finally steps, which undo the cordon, run only after a step with an effect
 		}
 		r.checkAtPlanning(outage.PrecheckEviction)
@@ -269,7 +269,7 @@ func (s restartRunbooks) addOutOfServiceSteps(r *runbook, canReturn step.Check) 
 // addFinalUncordonAndUnlock adds the Finally steps that undo addOutOfServiceSteps.
 func (s restartRunbooks) addFinalUncordonAndUnlock(r *runbook) {
 	if s.role != lifecycle.Storage {
-		r.addFinally(s.outageGate().UncordonStep(s.node.kube.LeftBy))
+		r.addFinally(s.outageGate().UncordonStep(s.node.kube.CordonedByRun))
 	}
 	s.addFinalUnlock(r)
 }

@@ -63,7 +63,7 @@ func TestRestoreTellsWhatItChanges(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site, m := w.Site(), w.Machine("ncn-w001")
 		var told []string
-		site.Observe = func(e lifecycle.Event) {
+		site.Observer = func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventWait {
 				told = append(told, e.Detail)
 			}

@@ -10,12 +10,12 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 )
 
-// removeOldBackups applies [Site.Retain] after a backup with the node's files was verified. The backup of a node that was never restored causes no removal, even if the caller has chosen its files.
+// removeOldBackups applies [Site.Retention] after a backup with the node's files was verified. The backup of a node that was never restored causes no removal, even if the caller has chosen its files.
 func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
-	if s.Retain == nil || f.Record.Source != f.Backup || f.LacksFiles {
+	if s.Retention == nil || f.Record.Source != f.Backup || f.LacksFiles {
 		return nil
 	}
-	node, keep := f.Node, *s.Retain
+	node, keep := f.Node, *s.Retention
 	keep.Prefixes = slices.DeleteFunc(append([]string{f.Backup}, keep.Prefixes...), func(prefix string) bool {
 		return !strings.Contains(prefix, "/"+node.Name+"/") // prefix of another node's backup
 	})

@@ -19,7 +19,7 @@ func TestRetainKeepsTheFilesOfAnErasedNode(t *testing.T) {
 		before := readFile(t, w, "/root/.ssh/id_rsa")
 		_ = rebuildCanceledAfter(t, w, "ncn-w001", ncn.Worker, "")
 		site := w.Site()
-		site.Retain = &backup.RetentionPolicy{Last: 1}
+		site.Retention = &backup.RetentionPolicy{KeepLast: 1}
 		backUp := func() int {
 			time.Sleep(time.Minute)
 			require.NoError(t, ncn.Backup(t.Context(), site.Host("ncn-w001")))
@@ -41,7 +41,7 @@ func TestRetainWithAnotherJournalKeepsTheFilesOfAnErasedNode(t *testing.T) {
 		other := w.Site()
 		good, err := backup.Latest(t.Context(), other.Backups, "ncn-w001")
 		require.NoError(t, err)
-		other.Journal, other.Retain = journal.NewMemory(), &backup.RetentionPolicy{Last: 1}
+		other.Journal, other.Retention = journal.NewMemory(), &backup.RetentionPolicy{KeepLast: 1}
 		for range 2 {
 			time.Sleep(time.Minute)
 			require.NoError(t, ncn.Backup(t.Context(), other.Host("ncn-w001")))

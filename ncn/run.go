@@ -31,7 +31,7 @@ func (s *Site) Resume(ctx context.Context, run string, opts ...Option) error {
 // runOptions returns the options for every run of the site.
 func (s *Site) runOptions() []lifecycle.Option {
 	return []lifecycle.Option{
-		lifecycle.WithJournal(s.Journal), lifecycle.WithObserver(s.Observe), lifecycle.WithActor(s.Actor),
+		lifecycle.WithJournal(s.Journal), lifecycle.WithObserver(s.Observer), lifecycle.WithActor(s.Actor),
 	}
 }
 

@@ -43,11 +43,11 @@ type Site struct {
 	// without its key is noticed only by the restore, after the wipe. [Site.BackupOptionsOf] returns all options for a node.
 	BackupOptions []backup.Option
 
-	// Retain selects the backups of a node that stay after a step has made and verified a new one: see
+	// Retention selects the backups of a node that stay after a step has made and verified a new one: see
 	// [backup.Retain]. The new backup always stays. Nothing is removed unless the new backup has the
 	// node's files: not while a node was installed and never restored. A failed removal fails the step.
 	// Snapshots of etcd are never removed. Default: all backups stay.
-	Retain *backup.RetentionPolicy
+	Retention *backup.RetentionPolicy
 
 	// HostKeys is the source of a reinstalled node's host key. Default: [HostKeyFirstBoot]. A resumed
 	// run keeps the source of its plan.
@@ -80,16 +80,16 @@ type Site struct {
 	// Journal records the runs of the verbs, so that [Site.Resume] can continue an interrupted run. With nil, nothing is
 	// recorded, no run can be resumed, and nothing keeps two runs from working on one node.
 	Journal lifecycle.Journal
-	// Observe receives the events of every run. nil is allowed.
-	Observe lifecycle.Observer
+	// Observer receives the events of every run. nil is allowed.
+	Observer lifecycle.Observer
 	// Actor names the person or program on whose behalf the verbs act, for the records.
 	Actor string
 
 	// LocalNode is the name of the node that this program runs on: see [Site.CheckNotLocal]. Set LocalNode if the host name differs from the node's name, as in a container. Default: the host name.
 	LocalNode string
 
-	// Settle is the time that a machine needs to change its state. A node stays off for this time, and counts as back only after it has stayed up for 6 times as long. Default: 5 s. Poll is the polling interval of waits for a node. Default: 5 s for most waits.
-	Settle, PollInterval time.Duration
+	// SettleTime is the time that a machine needs to change its state. A node stays off for this time, and counts as back only after it has stayed up for 6 times as long. Default: 5 s. PollInterval is the polling interval of waits for a node. Default: 5 s for most waits.
+	SettleTime, PollInterval time.Duration
 
 	// NewID returns a new run ID. Default: the time and a random part. Now is the wall clock. Default: time.Now.
 	NewID func() string
@@ -289,7 +289,7 @@ func (s *Site) UnavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outa
 	return out, err
 }
 
-func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.Settle, 0), 5*time.Second) }
+func (s *Site) settleTime() time.Duration { return cmp.Or(max(s.SettleTime, 0), 5*time.Second) }
 
 func (s *Site) pollInterval() time.Duration { return cmp.Or(max(s.PollInterval, 0), step.DefaultPoll) }
 
@@ -314,7 +314,7 @@ func newFencedSite(s *Site) *Site {
 	f.Checks, f.Credentials = wrapTransport(f.Checks, nil), wrapTransport(f.Credentials, nil)
 	f.BSS, f.Power, f.Backups = wrapTransport(f.BSS, fence.BSS), wrapTransport(f.Power, fence.Power), wrapTransport(f.Backups, fence.Store)
 	f.Kube, f.Etcd, f.CPS = wrapTransport(f.Kube, fence.Kube), wrapTransport(f.Etcd, fence.Etcd), wrapTransport(f.CPS, fence.CPS)
-	f.Settle = max(f.Settle, 0)
+	f.SettleTime = max(f.SettleTime, 0)
 	return &f
 }
 
@@ -330,7 +330,7 @@ func wrapTransport[T any](transport T, wrapper func(T) T) (wrapped T) {
 }
 
 func (s *Site) newMachine(node lifecycle.Node) machine.Machine {
-	return machine.Machine{Node: node, Exec: s.Exec, Poll: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts()}
+	return machine.Machine{Node: node, Exec: s.Exec, SitePollInterval: max(s.PollInterval, 0), Timeouts: s.Timeouts.stepTimeouts()}
 }
 
 func (s *Site) newCephClient() ceph.Client {

@@ -18,7 +18,7 @@ import (
 // Spec is a request as data. The same value is planned ([Site.Plan]), run as a job ([Kind]), kept in
 // the journal and sent over HTTP. The Args of each run are the Spec of its node.
 //
-// A field that Op does not use is refused: see [Op.Uses]. Most fields have an [Option] for the verbs,
+// A field that Op does not use is refused: see [Op.UsesField]. Most fields have an [Option] for the verbs,
 // which describes them in full.
 type Spec struct {
 	Op Op `json:"op"`
@@ -85,7 +85,7 @@ func (s Spec) Check() error {
 	value := reflect.ValueOf(s)
 	for i := range value.NumField() {
 		name, _, _ := strings.Cut(value.Type().Field(i).Tag.Get("json"), ",")
-		if isSet(value.Field(i)) && !s.Op.Uses(name) {
+		if isSet(value.Field(i)) && !s.Op.UsesField(name) {
 			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", s.Op, name)
 		}
 	}
@@ -217,7 +217,7 @@ func (s Spec) forNode(node lifecycle.Node) Spec {
 // checkExpectedDisks refuses a plan that would erase other disks than the confirmed ones.
 func (s Spec) checkExpectedDisks(f Facts) error {
 	expected := slices.Sorted(slices.Values(s.ExpectedDisks[f.Node.Name]))
-	if f.Follows != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
+	if f.ReplacesRun != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
 		return nil // the job has erased the node already, and one of its plans could not list the disks
 	}
 	if erased := diskIDs(f.WipeTargets, f.erasedAtBoot()); len(s.ExpectedDisks) > 0 && !slices.Equal(erased, expected) {

@@ -18,13 +18,13 @@ func (p *planner) storageProcedure() procedure {
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaChecks},
-			reads:    r.readsToRebuild(r.unlessFinishing(r.readOSDs), r.checkImageFitsWipe),
+			reads:    r.rebuildReads(r.skipIfFinishOnly(r.readOSDs), r.checkImageFitsWipe),
 			runbook:  selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild, storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
 		}
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			reads:   r.readsToWipe(r.checkImageFitsWipe),
+			reads:   r.wipeReads(r.checkImageFitsWipe),
 			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planWipe),
 		}
 	case OpSetBootParameters:

@@ -166,7 +166,7 @@ func upgradesWholeClass(ctx context.Context, site *Site, spec Spec, role lifecyc
 				continue // the post-upgrade asks again
 			}
 		case wanted != nil:
-			image, upgraded = boot.ImagePath(wanted.Server("")), true
+			image, upgraded = boot.ImagePath(wanted.MetalServer("")), true
 		default:
 			e, err := site.BSS.Get(ctx, n.XName)
 			if err != nil {

@@ -218,14 +218,14 @@ func TestPreflight(t *testing.T) {
 		require.Len(t, f.Nodes, 9)
 		storage, master := f.Nodes[0], f.Nodes[3]
 		require.Equal(t, ncn.NodeForecast{
-			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(), Runs: bootedImage(t, w, "ncn-s001"),
-			Boots: "ncn-images/ceph/0.1.113", ErasesAtBoot: storage.ErasesAtBoot, Keeps: storage.Keeps,
+			Node: "ncn-s001", Role: lifecycle.Storage, XName: w.Machine("ncn-s001").XName(), RunningImage: bootedImage(t, w, "ncn-s001"),
+			NextImage: "ncn-images/ceph/0.1.113", ErasesAtBoot: storage.ErasesAtBoot, KeptDisks: storage.KeptDisks,
 		}, storage)
 		require.Len(t, storage.ErasesAtBoot, 2)
-		require.NotEmpty(t, storage.Keeps)
+		require.NotEmpty(t, storage.KeptDisks)
 		require.Equal(t, ncn.NodeForecast{
 			Node: "ncn-m002", Role: lifecycle.Master, XName: w.Machine("ncn-m002").XName(), Kubelet: "v1.32.9", APIServer: "v1.32.9",
-			Runs: bootedImage(t, w, "ncn-m002"), Boots: "ncn-images/k8s/0.1.110", Erases: master.Erases, ErasesAtBoot: master.ErasesAtBoot,
+			RunningImage: bootedImage(t, w, "ncn-m002"), NextImage: "ncn-images/k8s/0.1.110", Erases: master.Erases, ErasesAtBoot: master.ErasesAtBoot,
 			Drains: true,
 		}, master)
 		require.Len(t, master.Erases, 1)

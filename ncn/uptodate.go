@@ -25,7 +25,7 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 		return false, nil //nolint:nilerr // the planner deals with a node that does not answer
 	}
 	wanted := b.spec.forNode(node).Image
-	if wanted != nil && boot.ImageOf(now.CmdLine) != boot.ImagePath(wanted.Server("")) {
+	if wanted != nil && boot.ImageOf(now.CmdLine) != boot.ImagePath(wanted.MetalServer("")) {
 		return false, nil
 	}
 	if op != OpReboot && now.Mark.Image != boot.ImageOf(now.CmdLine) { // the node may run a new kernel on the old system
@@ -53,7 +53,7 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 			return false, lifecycle.Unavailable.Errorf("cannot tell whether the node needs the %s: %s", op, why)
 		}
 	}
-	return len(state.Problems) == 0 && (op == OpReboot || state.Runs != "" && state.Runs == state.Boots), nil
+	return len(state.Problems) == 0 && (op == OpReboot || state.RunningImage != "" && state.RunningImage == state.NextImage), nil
 }
 
 // loadRunFacts returns the facts of a run in Site.Journal, and zero facts if there is no such run.
@@ -75,7 +75,7 @@ func (s *Site) loadRunFacts(ctx context.Context, run string) (f Facts, err error
 // parts of the spec that need no new system.
 func (p *planner) upToDateProcedure() procedure {
 	proc := procedure{needs: p.site.gateTransports(p.facts.Node.Role), reads: []step.Check{p.reader.readDocs}}
-	if p.facts.Follows != "" && p.facts.Node.Role != lifecycle.Storage { // the failed run may have ended before CFS configured the node
+	if p.facts.ReplacesRun != "" && p.facts.Node.Role != lifecycle.Storage { // the failed run may have ended before CFS configured the node
 		proc.optional = []string{viaCFS}
 	}
 	if p.spec.Op == OpRebuild {

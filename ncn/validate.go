@@ -69,25 +69,25 @@ type Checks interface {
 }
 
 type (
-	// Answer is the result of one run of a suite: Tests, and by the node's own clock the times Asked
+	// Answer is the result of one run of a suite: Tests, and by the node's own clock the times Requested
 	// (of the request) and Started (of the first test; zero if unknown).
 	Answer = goss.Answer
-	// Test is the result of one test: Title, Resource, Passed, Skipped, Message (of a failure), Took,
+	// Test is the result of one test: Title, Resource, Passed, Skipped, Message (of a failure), Duration,
 	// and the method Failed.
 	Test = goss.Test
 	// Report is the result of a validation: Host and Suites. Its method Passed gives the verdict, and
 	// Failed lists the failed tests.
 	Report = goss.Report
-	// Suite is the result of one suite: Name, Asked (the number of requests), the Tests of the last
+	// Suite is the result of one suite: Name, the number of Requests, the Tests of the last
 	// answer, and Err, which tells why that answer does not count. Problem is the text of Err.
 	Suite = goss.Suite
-	// ValidationError is the cause of a failed validation, with its Report, and the time For which the
+	// ValidationError is the cause of a failed validation, with its Report, and RetriedFor, the time for which the
 	// suites were retried. It unwraps to the Err of each suite.
 	ValidationError = goss.ValidationError
 	// StaleError is the error of a Suite whose answer is from a cache: the tests Started before Since.
 	StaleError = goss.StaleError
 )
 
-// ParseGoss parses the output of goss with --format json. The caller sets Asked. Output that is not from goss, that contradicts
+// ParseGoss parses the output of goss with --format json. The caller sets Requested. Output that is not from goss, that contradicts
 // itself, or without a test that was run is Internal.
 func ParseGoss(text []byte) (Answer, error) { return goss.Parse(text) }

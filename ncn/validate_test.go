@@ -39,7 +39,7 @@ func TestValidate(t *testing.T) {
 				var names []string
 				for _, s := range report.Suites {
 					names = append(names, s.Name)
-					require.Equal(t, 1, s.Asked)
+					require.Equal(t, 1, s.Requests)
 					require.NotEmpty(t, s.Tests)
 				}
 				require.Equal(t, suites, names)
@@ -76,7 +76,7 @@ func TestValidateWaitsForATest(t *testing.T) {
 				require.Contains(t, strings.Join(seen, "\n"), title+": Command: "+title+": exit-status: Expected 1 to equal 0")
 				asked := map[string]int{}
 				for _, s := range report.Suites {
-					asked[s.Name] = s.Asked
+					asked[s.Name] = s.Requests
 				}
 				want := map[string]int{"ncn-healthcheck-worker": 1, "ncn-upgrade-tests-worker": 1}
 				if title == "disk-space" {
@@ -115,7 +115,7 @@ func TestValidateGivesUp(t *testing.T) {
 				require.ErrorContains(t, err, "ncn-upgrade-tests-worker: clock-skew: Command: clock-skew: exit-status: Expected 1 to equal 0")
 				var v *ncn.ValidationError
 				require.ErrorAs(t, err, &v)
-				require.Equal(t, c.took, v.For)
+				require.Equal(t, c.took, v.RetriedFor)
 				require.Same(t, report, v.Report)
 				require.Same(t, report, told)
 				require.False(t, report.Passed())
@@ -173,7 +173,7 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 			w.ServeStale(fakes.GossRead.On("ncn-w001"))
 			report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"))
 			require.NoError(t, err)
-			require.Equal(t, 2, report.Suites[0].Asked)
+			require.Equal(t, 2, report.Suites[0].Requests)
 		})
 	})
 	t.Run("one old answer, asked once", func(t *testing.T) {
@@ -215,7 +215,7 @@ type clockAheadChecks struct {
 func (c clockAheadChecks) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
 	a, err := c.Checks.Check(ctx, node, suite)
 	if time.Now().Before(c.until) {
-		a.Asked, a.Started = a.Asked.Add(time.Hour), a.Started.Add(time.Hour)
+		a.Requested, a.Started = a.Requested.Add(time.Hour), a.Started.Add(time.Hour)
 	}
 	return a, err
 }

@@ -12,7 +12,7 @@ func (p *planner) workerProcedure() procedure {
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaCFS, viaCPS, viaChecks},
-			reads:    r.readsToRebuild(r.readKubeNode, r.readServices),
+			reads:    r.rebuildReads(r.readKubeNode, r.readServices),
 			runbook:  selectRebuildRunbook(p, p.newWorkerRunbooks, workerRunbooks.planRebuild, workerRunbooks.planRebuildUnreachable, workerRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
@@ -33,7 +33,7 @@ func (p *planner) workerProcedure() procedure {
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			reads:   r.readsToWipe(r.readKubeNode, r.readProjections),
+			reads:   r.wipeReads(r.readKubeNode, r.readProjections),
 			runbook: lazyRunbook(p.newWorkerRunbooks, workerRunbooks.planWipe),
 		}
 	case OpPostRebuildKube:

@@ -77,7 +77,7 @@ func ExampleGuard() {
 
 	allowed := power.Guard(ctl, locks, power.AllowLocked("this site keeps its management nodes locked"),
 		power.OnOverride(func(_ context.Context, o power.Override) error {
-			_, err := fmt.Printf("%s: %s is sent although it is %s: %s\n", o.BMC, o.Write, o.Objection, o.Reason)
+			_, err := fmt.Printf("%s: %s is sent although it is %s: %s\n", o.BMC, o.Write, o.Refusal, o.Reason)
 			return err
 		}))
 	err = power.TurnOff(context.Background(), allowed, bmc, power.WithSettleTime(time.Millisecond))

@@ -115,13 +115,13 @@ func (c *Chain) Boot(ctx context.Context, bmc BMC) (kept Boot, err error) {
 	return kept, err
 }
 
-// Permitted implements [Permitter], and asks the Controllers in the order in which a write would try them.
-func (c *Chain) Permitted(ctx context.Context, bmc BMC) (err error) {
-	if err = c.validate("power.Permitted", bmc); err != nil {
+// CheckPermitted implements [Permitter], and asks the Controllers in the order in which a write would try them.
+func (c *Chain) CheckPermitted(ctx context.Context, bmc BMC) (err error) {
+	if err = c.validate("power.CheckPermitted", bmc); err != nil {
 		return err
 	}
 	for _, ctl := range c.controllers {
-		if err = Permitted(ctx, ctl, bmc); err == nil || !shouldTryNext(ctx, err, true) {
+		if err = CheckPermitted(ctx, ctl, bmc); err == nil || !shouldTryNext(ctx, err, true) {
 			return err
 		}
 	}

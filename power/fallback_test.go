@@ -232,7 +232,7 @@ func TestFallbackConforms(t *testing.T) {
 		lame := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			return false, lifecycle.OpErrorf(lifecycle.Invalid, "test", "not implemented")
 		}}
-		powertest.Run(t, powertest.Harness{Controller: power.Fallback(lame, m), BMC: node, Wait: 20 * time.Second})
+		powertest.Run(t, powertest.Harness{Controller: power.Fallback(lame, m), BMC: node, Timeout: 20 * time.Second})
 	})
 }
 

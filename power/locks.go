@@ -16,13 +16,13 @@ const lockTimeout = 10 * time.Second
 
 // Lock is the lock or reservation that a site keeps for a BMC or its machine. The zero Lock means unlocked.
 type Lock struct {
-	Locked   bool // nobody may change the power state
-	Reserved bool // somebody has reserved the machine
-	Ours     bool // the reservation is the caller's own, and has just been confirmed
-	Disabled bool // reservations are disabled, by an administrator or after an emergency power off
+	Locked         bool // nobody may change the power state
+	Reserved       bool // somebody has reserved the machine
+	OwnReservation bool // the reservation is the caller's own, and has just been confirmed
+	Disabled       bool // reservations are disabled, by an administrator or after an emergency power off
 
 	By     string    // the person or program that locked or reserved; "" if unknown
-	Why    string    // the reason; "" if unknown
+	Reason string    // the reason; "" if unknown
 	Since  time.Time // start of the reservation; zero if unknown
 	Until  time.Time // when the reservation expires; zero for never or unknown
 	Remedy string    // how to unlock, such as a command of the site; "" for general advice
@@ -34,7 +34,7 @@ func (l Lock) String() string {
 	for _, part := range []struct {
 		is   bool
 		text string
-	}{{l.Locked, "locked"}, {l.Reserved && l.Ours, "reserved by us"}, {l.Reserved && !l.Ours, "reserved"}, {l.Disabled, "closed to reservations"}} {
+	}{{l.Locked, "locked"}, {l.Reserved && l.OwnReservation, "reserved by us"}, {l.Reserved && !l.OwnReservation, "reserved"}, {l.Disabled, "closed to reservations"}} {
 		if part.is {
 			what = append(what, part.text)
 		}
@@ -46,8 +46,8 @@ func (l Lock) String() string {
 	if l.By != "" {
 		s += fmt.Sprintf(" by %.100s", l.By)
 	}
-	if l.Why != "" {
-		s += fmt.Sprintf(" (%.200s)", l.Why)
+	if l.Reason != "" {
+		s += fmt.Sprintf(" (%.200s)", l.Reason)
 	}
 	if !l.Since.IsZero() {
 		s += " since " + l.Since.UTC().Format(time.RFC3339)
@@ -68,10 +68,10 @@ type Locks interface {
 
 // Override describes a write that a [Guard] permits only because of an option, although the BMC is locked or its lock is unknown.
 type Override struct {
-	BMC       BMC
-	Write     string // "off", "boot from pxe, UEFI, next boot only"
-	Objection string // why the write would be refused, such as "locked"
-	Reason    string // the reason that the option gave
+	BMC     BMC
+	Write   string // "off", "boot from pxe, UEFI, next boot only"
+	Refusal string // why the write would be refused, such as "locked"
+	Reason  string // the reason that the option gave
 }
 
 // GuardOption permits writes that a [Guard] refuses by default.
@@ -124,15 +124,15 @@ func OnOverride(record func(ctx context.Context, o Override) error) GuardOption 
 
 // Permitter is an optional second interface of a [Controller] that can refuse writes, such as that of [Guard].
 type Permitter interface {
-	// Permitted returns the error with which a write to bmc would be refused now, or nil. Nothing is sent to the BMC.
-	Permitted(ctx context.Context, bmc BMC) error
+	// CheckPermitted returns the error with which a write to bmc would be refused now, or nil. Nothing is sent to the BMC.
+	CheckPermitted(ctx context.Context, bmc BMC) error
 }
 
-// Permitted returns the error with which ctl would refuse a write to bmc now. Call Permitted before draining or erasing a node
+// CheckPermitted returns the error with which ctl would refuse a write to bmc now. Call CheckPermitted before draining or erasing a node
 // that must be restarted afterwards. A ctl that is no [Permitter] permits every write. Errors are those of [Guard].
-func Permitted(ctx context.Context, ctl Controller, bmc BMC) error {
+func CheckPermitted(ctx context.Context, ctl Controller, bmc BMC) error {
 	if p, ok := ctl.(Permitter); ok {
-		return p.Permitted(ctx, bmc)
+		return p.CheckPermitted(ctx, bmc)
 	}
 	return nil
 }
@@ -215,8 +215,8 @@ func (g *guard) validate(bmc BMC) error {
 
 const guardOp = "power.Guard"
 
-// Permitted implements [Permitter].
-func (g *guard) Permitted(ctx context.Context, bmc BMC) error {
+// CheckPermitted implements [Permitter].
+func (g *guard) CheckPermitted(ctx context.Context, bmc BMC) error {
 	_, _, err := g.evaluateLock(ctx, bmc, "a command")
 	return err
 }
@@ -227,7 +227,7 @@ func (g *guard) authorizeWrite(ctx context.Context, bmc BMC, write string) error
 	if err != nil || against == "" || g.record == nil {
 		return err
 	}
-	if err := g.record(ctx, Override{BMC: bmc, Write: write, Objection: against, Reason: because}); err != nil {
+	if err := g.record(ctx, Override{BMC: bmc, Write: write, Refusal: against, Reason: because}); err != nil {
 		return lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(), "%q was not sent, because the override (%s) could not be recorded: %w",
 			write, against, err)
 	}
@@ -261,7 +261,7 @@ func (g *guard) evaluateKnownLock(bmc BMC, write string, lock Lock) (against, be
 	}
 	var advice string
 	switch {
-	case lock.Reserved && lock.Ours:
+	case lock.Reserved && lock.OwnReservation:
 		return "", "", nil
 	case lock.Reserved:
 		advice = free("wait for the end of that work, or have the reservation removed")

@@ -42,7 +42,7 @@ func tryAllWrites(t *testing.T, ctl power.Controller) map[string]error {
 
 func TestGuard(t *testing.T) {
 	noon := time.Date(2026, 11, 20, 12, 0, 0, 0, time.UTC)
-	locked := power.Lock{Locked: true, By: "alice", Why: "firmware", Remedy: "cray unlock it"}
+	locked := power.Lock{Locked: true, By: "alice", Reason: "firmware", Remedy: "cray unlock it"}
 	theirs := power.Lock{Locked: true, Reserved: true, Since: noon, Until: noon.Add(time.Hour)}
 	closed := power.Lock{Disabled: true}
 	by, without, unlisted := power.AllowLocked("policy"), power.AllowUnasked("HSM is down"), power.AllowUnlisted("site network", "x3000c0s7b0")
@@ -65,9 +65,9 @@ func TestGuard(t *testing.T) {
 		{name: "reserved by somebody", locks: fixedLocks(theirs), kind: lifecycle.Conflict,
 			message: []string{"the BMC is locked, reserved since 2026-11-20T12:00:00Z until 2026-11-20T13:00:00Z", "wait for the end of that work"}},
 		{name: "reserved by somebody, locks allowed", locks: fixedLocks(theirs), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict},
-		{name: "reserved by us", locks: fixedLocks(power.Lock{Reserved: true, Ours: true})},
-		{name: "locked, and reserved by us", locks: fixedLocks(power.Lock{Locked: true, Reserved: true, Ours: true})},
-		{name: "ours without a reservation is nothing", locks: fixedLocks(power.Lock{Locked: true, Ours: true}), kind: lifecycle.Conflict},
+		{name: "reserved by us", locks: fixedLocks(power.Lock{Reserved: true, OwnReservation: true})},
+		{name: "locked, and reserved by us", locks: fixedLocks(power.Lock{Locked: true, Reserved: true, OwnReservation: true})},
+		{name: "ours without a reservation is nothing", locks: fixedLocks(power.Lock{Locked: true, OwnReservation: true}), kind: lifecycle.Conflict},
 		{name: "closed", locks: fixedLocks(closed), kind: lifecycle.Conflict, message: []string{"the BMC is closed to reservations", "find out why"}},
 		{name: "closed, locks allowed", locks: fixedLocks(power.Lock{Locked: true, Disabled: true}), opts: []power.GuardOption{by, without, unlisted}, kind: lifecycle.Conflict},
 
@@ -119,8 +119,8 @@ func TestGuard(t *testing.T) {
 				return
 			}
 			require.Empty(t, cmp.Diff([]power.Override{
-				{BMC: node, Write: "off", Objection: tt.against, Reason: tt.because},
-				{BMC: node, Write: "boot from pxe, UEFI, next boot only", Objection: tt.against, Reason: tt.because},
+				{BMC: node, Write: "off", Refusal: tt.against, Reason: tt.because},
+				{BMC: node, Write: "boot from pxe, UEFI, next boot only", Refusal: tt.against, Reason: tt.because},
 			}, seen, cmp.Transformer("sorted", func(all []power.Override) map[string]power.Override {
 				byWrite := map[string]power.Override{}
 				for _, o := range all {

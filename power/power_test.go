@@ -486,7 +486,7 @@ func TestSuiteFinds(t *testing.T) {
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
-					powertest.Run(r, powertest.Harness{Controller: tt.as(tt.machine), BMC: node, Poll: time.Second})
+					powertest.Run(r, powertest.Harness{Controller: tt.as(tt.machine), BMC: node, PollInterval: time.Second})
 				}()
 				<-done
 				require.Contains(t, strings.Join(r.said, "\n"), tt.want)

@@ -128,7 +128,7 @@ func (b *failingReader) Read(p []byte) (int, error) {
 }
 
 func (s suite) testFailingReaderStoresNothing(ctx context.Context) error {
-	for _, n := range []int{0, 1, 100, 1 << 20, s.Part, s.Part + 1, 2*s.Part + 1} {
+	for _, n := range []int{0, 1, 100, 1 << 20, s.PartSize, s.PartSize + 1, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("broken-%d", n)
 		if err := s.store.Put(ctx, s.prefixedKey(name), &failingReader{n, errors.New("broken on purpose")}); err == nil {
 			return fmt.Errorf("Put of a reader that failed after %d bytes succeeded", n)
@@ -189,7 +189,7 @@ func (r *callbackReader) Read(p []byte) (int, error) {
 }
 
 func (s suite) testCancelDuringPut(ctx context.Context) error {
-	for _, n := range []int{0, 100, s.Part, 2*s.Part + 1} {
+	for _, n := range []int{0, 100, s.PartSize, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("middle-%d", n)
 		ended, end := context.WithCancel(ctx)
 		err := s.store.Put(ended, s.prefixedKey(name), &callbackReader{n: n, more: 1000, do: end})
@@ -205,7 +205,7 @@ func (s suite) testCancelDuringPut(ctx context.Context) error {
 }
 
 func (s suite) testPartialObjectIsInvisible(ctx context.Context) error {
-	for _, n := range []int{100, 2*s.Part + 1} {
+	for _, n := range []int{100, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("whole-%d", n)
 		var seen error
 		err := s.store.Put(ctx, s.prefixedKey(name), &callbackReader{n: n, more: 1000, do: func() { seen = s.checkAbsent(ctx, name) }})
@@ -240,7 +240,7 @@ func (s suite) testCanceledContext(ctx context.Context) error {
 }
 
 func (s suite) testConcurrentPuts(ctx context.Context) error {
-	for _, n := range []int{10_000, 2*s.Part + 1} {
+	for _, n := range []int{10_000, 2*s.PartSize + 1} {
 		if err := s.checkOneConcurrentPutWins(ctx, fmt.Sprintf("prize-%d", n), n); err != nil {
 			return fmt.Errorf("with %d bytes: %w", n, err)
 		}
@@ -419,7 +419,7 @@ func (s suite) checkListing(objects []backup.Object, keys, names []string) error
 
 func (s suite) testLongListing(ctx context.Context) error {
 	var keys []string
-	for i := range s.Objects {
+	for i := range s.ListedObjects {
 		keys = append(keys, fmt.Sprintf("many/%06d", i))
 		if err := s.putString(ctx, keys[i], ""); err != nil {
 			return err
@@ -441,7 +441,7 @@ func (s suite) testLongListing(ctx context.Context) error {
 }
 
 func (s suite) testLargeObject(ctx context.Context) error {
-	stream := func() io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{1}), s.Large) }
+	stream := func() io.Reader { return io.LimitReader(rand.NewChaCha8([32]byte{1}), s.LargeObjectBytes) }
 	if err := s.store.Put(ctx, s.prefixedKey("large"), stream()); err != nil {
 		return fmt.Errorf("Put: %w", err)
 	}
@@ -452,8 +452,8 @@ func (s suite) testLargeObject(ctx context.Context) error {
 	defer r.Close()
 	got, expected := sha256.New(), sha256.New()
 	n, err := io.Copy(got, r)
-	if err != nil || n != s.Large {
-		return fmt.Errorf("read %d of %d bytes: %v", n, s.Large, err)
+	if err != nil || n != s.LargeObjectBytes {
+		return fmt.Errorf("read %d of %d bytes: %v", n, s.LargeObjectBytes, err)
 	}
 	if _, err := io.Copy(expected, stream()); err != nil {
 		return err

@@ -13,10 +13,10 @@ type TB = conformance.TB
 
 // Config configures the suite. The zero Config is valid.
 type Config struct {
-	Prefix  string // prefix of all keys, without a trailing slash; default: "backuptest"
-	Large   int64  // size of the large object in bytes; default: 32 MiB
-	Objects int    // number of listed objects, best more than one page of the store's listing; default: 40
-	Part    int    // the store's part size in bytes, at which the suite interrupts uploads; default: 1 MiB
+	Prefix           string // prefix of all keys, without a trailing slash; default: "backuptest"
+	LargeObjectBytes int64  // size of the large object in bytes; default: 32 MiB
+	ListedObjects    int    // number of listed objects, best more than one page of the store's listing; default: 40
+	PartSize         int    // the store's part size in bytes, at which the suite interrupts uploads; default: 1 MiB
 }
 
 // suite is one run of the test cases.
@@ -32,14 +32,14 @@ func Run(ctx context.Context, tb TB, store backup.Store, cfg Config) {
 	if cfg.Prefix == "" {
 		cfg.Prefix = "backuptest"
 	}
-	if cfg.Large == 0 {
-		cfg.Large = 32 << 20
+	if cfg.LargeObjectBytes == 0 {
+		cfg.LargeObjectBytes = 32 << 20
 	}
-	if cfg.Part == 0 {
-		cfg.Part = 1 << 20
+	if cfg.PartSize == 0 {
+		cfg.PartSize = 1 << 20
 	}
-	if cfg.Objects == 0 {
-		cfg.Objects = 40
+	if cfg.ListedObjects == 0 {
+		cfg.ListedObjects = 40
 	}
 	s := suite{cfg, store}
 	if err := s.checkNoObjects(ctx); err != nil {

@@ -133,7 +133,7 @@ func TestFinds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var found recordingTB
 			tt.store.Store = dirstore.New(dirstore.Config{Dir: t.TempDir()})
-			backuptest.Run(t.Context(), &found, tt.store, backuptest.Config{Prefix: "p/q", Large: 2 << 20, Objects: 32, Part: 64 << 10})
+			backuptest.Run(t.Context(), &found, tt.store, backuptest.Config{Prefix: "p/q", LargeObjectBytes: 2 << 20, ListedObjects: 32, PartSize: 64 << 10})
 			if tt.want == "" {
 				require.Empty(t, found.all)
 				return

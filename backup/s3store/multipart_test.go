@@ -277,12 +277,12 @@ func TestNoETag(t *testing.T) {
 func TestTooLarge(t *testing.T) {
 	srv := newFakeS3(t, dialect{}, false)
 	cfg := newTestConfig(t, srv)
-	cfg.MaxObject = 11 << 20
+	cfg.MaxObjectSize = 11 << 20
 	s := newFastRetryStore(cfg)
 	require.NoError(t, s.Put(t.Context(), "fits", newZeroReader(11<<20)))
 	err := s.Put(t.Context(), "k", newZeroReader(11<<20+1))
 	requireKind(t, lifecycle.Precondition, err)
-	require.ErrorContains(t, err, "MaxObject")
+	require.ErrorContains(t, err, "MaxObjectSize")
 	objects, uploads := srv.countObjectsAndUploads()
 	require.Equal(t, 1, objects)
 	require.Zero(t, uploads)

@@ -67,8 +67,8 @@ func (in *partReader) nextPart(ctx context.Context) (part, error) {
 	switch {
 	case err != nil && err != io.EOF:
 		return part{}, newNotStoredError(err)
-	case in.total > in.s.cfg.MaxObject || in.n == maxParts && !p.last:
-		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes; raise Config.PartSize or Config.MaxObject", in.s.cfg.MaxObject)
+	case in.total > in.s.cfg.MaxObjectSize || in.n == maxParts && !p.last:
+		return part{}, lifecycle.Precondition.Errorf("nothing was stored: the object is larger than %d bytes; raise Config.PartSize or Config.MaxObjectSize", in.s.cfg.MaxObjectSize)
 	}
 	return p, nil
 }

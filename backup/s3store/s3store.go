@@ -31,18 +31,18 @@ type Config struct {
 	HTTP    *http.Client  // for CA bundle, proxy and tracing; its own Timeout is ignored; default: a plain client
 	Timeout time.Duration // for a request without progress, ten times as long to complete a multipart upload; default: 1 min
 
-	PartSize    int64 // bytes, 5 MiB to 1 GiB; an object has at most 10,000 parts; default: 8 MiB
-	Concurrency int   // parallel part uploads, 1 to 64; a Put needs PartSize x (Concurrency + 1) bytes; default: 2
-	MaxObject   int64 // maximum object size in bytes; default: PartSize x 10,000
+	PartSize      int64 // bytes, 5 MiB to 1 GiB; an object has at most 10,000 parts; default: 8 MiB
+	Concurrency   int   // parallel part uploads, 1 to 64; a Put needs PartSize x (Concurrency + 1) bytes; default: 2
+	MaxObjectSize int64 // maximum object size in bytes; default: PartSize x 10,000
 }
 
 // WebIdentity exchanges a token of the site's identity provider for credentials (AssumeRoleWithWebIdentity of AWS STS, of Ceph
 // RGW and of MinIO).
 type WebIdentity struct {
-	Tokens   lifecycle.TokenSource
-	RoleARN  string
-	Session  string // session name in the store's logs; default: "lifecycle"
-	Endpoint string // STS endpoint; default: Config.Endpoint, or AWS in Region
+	Tokens      lifecycle.TokenSource
+	RoleARN     string
+	SessionName string // session name in the store's logs; default: "lifecycle"
+	Endpoint    string // STS endpoint; default: Config.Endpoint, or AWS in Region
 }
 
 const (
@@ -81,7 +81,7 @@ func New(cfg Config) *Store {
 	cfg.Timeout = cmp.Or(cfg.Timeout, time.Minute)
 	cfg.PartSize = cmp.Or(cfg.PartSize, 8<<20)
 	cfg.Concurrency = cmp.Or(cfg.Concurrency, 2)
-	cfg.MaxObject = cmp.Or(cfg.MaxObject, cfg.PartSize*maxParts)
+	cfg.MaxObjectSize = cmp.Or(cfg.MaxObjectSize, cfg.PartSize*maxParts)
 	client := s3client.Config{
 		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,
 		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: cfg.HTTP, Timeout: cfg.Timeout,
@@ -115,8 +115,8 @@ func (cfg Config) validate() error {
 		return fmt.Errorf("PartSize is %d: want %d to %d bytes", cfg.PartSize, minPartSize, maxPartSize)
 	case cfg.Concurrency < 1 || cfg.Concurrency > 64:
 		return fmt.Errorf("Concurrency is %d: want 1 to 64", cfg.Concurrency)
-	case cfg.MaxObject < 0 || cfg.MaxObject > cfg.PartSize*maxParts:
-		return fmt.Errorf("MaxObject is %d: want 0 to %d parts of %d bytes; raise PartSize", cfg.MaxObject, maxParts, cfg.PartSize)
+	case cfg.MaxObjectSize < 0 || cfg.MaxObjectSize > cfg.PartSize*maxParts:
+		return fmt.Errorf("MaxObjectSize is %d: want 0 to %d parts of %d bytes; raise PartSize", cfg.MaxObjectSize, maxParts, cfg.PartSize)
 	case cfg.WebIdentity != nil:
 		return s3client.CheckURL("WebIdentity.Endpoint", cfg.WebIdentity.Endpoint, cfg.PlainHTTP)
 	}

@@ -93,7 +93,7 @@ func newUnprefixedStore(t *testing.T, srv *fakeS3) *s3store.Store {
 
 func TestConformance(t *testing.T) {
 	srv := newFakeS3(t, dialect{}, false)
-	backuptest.Run(t.Context(), t, newUnprefixedStore(t, srv), backuptest.Config{Objects: 1100, Large: 11 << 20, Part: 5 << 20})
+	backuptest.Run(t.Context(), t, newUnprefixedStore(t, srv), backuptest.Config{ListedObjects: 1100, LargeObjectBytes: 11 << 20, PartSize: 5 << 20})
 	objects, uploads := srv.countObjectsAndUploads()
 	require.Zero(t, objects)
 	require.Zero(t, uploads)
@@ -107,11 +107,11 @@ func TestConformanceOfDialects(t *testing.T) {
 		"takes anything":  {ignoresMD5: true, acceptsChecksums: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, d, false)), backuptest.Config{Large: 6 << 20, Part: 64 << 10})
+			backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, d, false)), backuptest.Config{LargeObjectBytes: 6 << 20, PartSize: 64 << 10})
 		})
 	}
 	t.Run("TLS", func(t *testing.T) {
-		backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, dialect{}, true)), backuptest.Config{Large: 6 << 20, Part: 64 << 10})
+		backuptest.Run(t.Context(), t, newUnprefixedStore(t, newFakeS3(t, dialect{}, true)), backuptest.Config{LargeObjectBytes: 6 << 20, PartSize: 64 << 10})
 	})
 }
 
@@ -152,7 +152,7 @@ func TestBadConfig(t *testing.T) {
 		"lacks Tokens":          func(c *s3store.Config) { c.Credentials, c.WebIdentity = nil, &s3store.WebIdentity{} },
 		"PartSize":              func(c *s3store.Config) { c.PartSize = 1 << 20 },
 		"Concurrency":           func(c *s3store.Config) { c.Concurrency = -1 },
-		"MaxObject":             func(c *s3store.Config) { c.MaxObject = 1 << 50 },
+		"MaxObjectSize":         func(c *s3store.Config) { c.MaxObjectSize = 1 << 50 },
 		"Timeout":               func(c *s3store.Config) { c.Timeout = -1 },
 		"accept it with PlainH": func(c *s3store.Config) { c.Endpoint = "http://rgw.test" },
 		"of the form https":     func(c *s3store.Config) { c.Endpoint = "https://user:" + canary + "@rgw.test" },

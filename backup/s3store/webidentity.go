@@ -39,7 +39,7 @@ func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fr
 		return aws.Credentials{}, lifecycle.KindOf(err).Errorf("no token for the role %s: %w", web.RoleARN, err)
 	}
 	text := token.Reveal()
-	session := cmp.Or(web.Session, "lifecycle")
+	session := cmp.Or(web.SessionName, "lifecycle")
 	out, err := client.AssumeRoleWithWebIdentity(ctx, &sts.AssumeRoleWithWebIdentityInput{
 		RoleArn: &web.RoleARN, RoleSessionName: &session, WebIdentityToken: &text,
 	})

@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-// ContentRig is a [bootsrv.Content] under test, empty at first.
-type ContentRig struct {
+// ContentHarness is a [bootsrv.Content] under test, empty at first.
+type ContentHarness struct {
 	Content bootsrv.Content
 	// Put writes a file, and replaces an existing one.
 	Put func(ctx context.Context, name string, data []byte) error
@@ -28,7 +28,7 @@ type ContentRig struct {
 }
 
 // RunContent tests a [bootsrv.Content], and [bootsrv.Storer] if the content implements it. RunContent calls open for each case.
-func RunContent(tb TB, open func(tb TB) ContentRig) {
+func RunContent(tb TB, open func(tb TB) ContentHarness) {
 	tb.Helper()
 	for _, c := range []struct {
 		name   string
@@ -51,7 +51,7 @@ func RunContent(tb TB, open func(tb TB) ContentRig) {
 		{"one of several concurrent Store calls wins", true, contentSuite.testConcurrentStores},
 		{"Store rejects invalid names", true, contentSuite.testStoreRejectsInvalidNames},
 	} {
-		s := contentSuite{ContentRig: open(tb), ctx: tb.Context()}
+		s := contentSuite{ContentHarness: open(tb), ctx: tb.Context()}
 		if _, ok := s.Content.(bootsrv.Storer); c.keeper && !ok {
 			continue
 		}
@@ -63,7 +63,7 @@ func RunContent(tb TB, open func(tb TB) ContentRig) {
 
 // contentSuite is one case.
 type contentSuite struct {
-	ContentRig
+	ContentHarness
 	ctx context.Context
 }
 

@@ -159,9 +159,9 @@ func TestRunContentFinds(t *testing.T) {
 	} {
 		t.Run(fault, func(t *testing.T) {
 			f := &recordingTB{ctx: t.Context()}
-			bootsrvtest.RunContent(f, func(bootsrvtest.TB) bootsrvtest.ContentRig {
+			bootsrvtest.RunContent(f, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
 				m := &faultyContent{fault: fault, files: map[string][]byte{}, puts: map[string]int{}}
-				return bootsrvtest.ContentRig{Content: m, Put: m.putFile, Timeout: 100 * time.Millisecond}
+				return bootsrvtest.ContentHarness{Content: m, Put: m.putFile, Timeout: 100 * time.Millisecond}
 			})
 			if want == "" {
 				require.Empty(t, f.all)

@@ -155,12 +155,12 @@ func (s *Source) fetchCommit(ctx context.Context, w uploadPackConn, adv *packp.A
 	if err != nil {
 		return nil, err
 	}
-	in := &limitedReader{r: r, left: s.cfg.PackBytes, what: "the commit with all its files"}
+	in := &limitedReader{r: r, left: s.cfg.MaxPackBytes, what: "the commit with all its files"}
 	resp := packp.NewUploadPackResponse(req)
 	if err := in.classifyError(resp.Decode(io.NopCloser(in))); err != nil {
 		return nil, err
 	}
-	found, err := readPack(resp, s.cfg.Objects, s.cfg.UnpackedBytes)
+	found, err := readPack(resp, s.cfg.MaxObjects, s.cfg.MaxUnpackedBytes)
 	return found, in.classifyError(err)
 }
 
@@ -178,7 +178,7 @@ func (c *limitedReader) Read(p []byte) (int, error) {
 	}
 	n, err := c.r.Read(p[:min(int64(len(p)), c.left+1)])
 	if c.left -= int64(n); c.left < 0 {
-		c.limitErr = lifecycle.Unavailable.Errorf("%s is too large: use a smaller repository, or raise Config.PackBytes", c.what)
+		c.limitErr = lifecycle.Unavailable.Errorf("%s is too large: use a smaller repository, or raise Config.MaxPackBytes", c.what)
 		return 0, c.limitErr
 	}
 	return n, err

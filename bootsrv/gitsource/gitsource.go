@@ -20,9 +20,9 @@ type Config struct {
 	Credentials lifecycle.Credentials // for HTTP, by the name of the host; nil means that no credentials are sent
 	SSH         *ssh.ClientConfig     // for git+ssh://, with a HostKeyCallback; nil means that such URLs are refused
 
-	PackBytes     int64 // of a server's answer. Default: 32 MiB
-	UnpackedBytes int64 // of all unpacked objects. Default: 64 MiB
-	Objects       int   // number of objects. Default: 100,000
+	MaxPackBytes     int64 // of a server's answer. Default: 32 MiB
+	MaxUnpackedBytes int64 // of all unpacked objects. Default: 64 MiB
+	MaxObjects       int   // number of objects. Default: 100,000
 }
 
 // Source is a [bootsrv.Source]. To limit its memory, a Source runs two fetches at a time; others wait. A Source keeps no
@@ -43,8 +43,8 @@ const (
 
 // New returns a source, and does no I/O; the first use reports a bad config as Invalid.
 func New(cfg Config) *Source {
-	cfg.PackBytes = cmp.Or(cfg.PackBytes, 32<<20)
-	cfg.UnpackedBytes = cmp.Or(cfg.UnpackedBytes, 64<<20)
-	cfg.Objects = cmp.Or(cfg.Objects, 100_000)
+	cfg.MaxPackBytes = cmp.Or(cfg.MaxPackBytes, 32<<20)
+	cfg.MaxUnpackedBytes = cmp.Or(cfg.MaxUnpackedBytes, 64<<20)
+	cfg.MaxObjects = cmp.Or(cfg.MaxObjects, 100_000)
 	return &Source{cfg: cfg, transport: cfg.Egress.Transport(cfg.TLS), slots: make(chan struct{}, maxConcurrentFetches)}
 }

@@ -168,7 +168,7 @@ func TestFetchIsShallow(t *testing.T) {
 	r.setConfig("uploadpack", "allowFilter", "true")
 	srv := startServer(t, r.httpHandlers()["git http-backend"])
 	cfg := newTestConfig(srv)
-	cfg.PackBytes, cfg.Objects = 2000, 3
+	cfg.MaxPackBytes, cfg.MaxObjects = 2000, 3
 	_, data, err := fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
 	require.NoError(t, err)
 	require.Equal(t, "49", data)
@@ -494,7 +494,7 @@ func TestFetchHostilePacks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			srv := startHostileServer(t, strings.Repeat("3", 40), tt.p)
 			cfg := newTestConfig(srv)
-			cfg.UnpackedBytes = 8 << 20
+			cfg.MaxUnpackedBytes = 8 << 20
 			_, _, err := fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
 			requireKind(t, lifecycle.Unavailable, err)
 			require.ErrorContains(t, err, tt.text)
@@ -601,7 +601,7 @@ func TestFetchEndlessServers(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			srv := startServer(t, h)
 			cfg := newTestConfig(srv)
-			cfg.PackBytes = 1 << 20
+			cfg.MaxPackBytes = 1 << 20
 			_, _, err := fetchString(t, cfg, repoURL(srv, "//f?ref=main"))
 			requireKind(t, lifecycle.Unavailable, err)
 			require.ErrorContains(t, err, "is too large")

@@ -53,7 +53,7 @@ func readPack(r io.Reader, most int, budget int64) (*objectStore, error) {
 	}
 	if int64(count) > int64(most) {
 		return nil, lifecycle.Unavailable.Errorf("the commit has %d objects, and %d are allowed: use a smaller repository, "+
-			"or raise Config.Objects", count, most)
+			"or raise Config.MaxObjects", count, most)
 	}
 	for range count {
 		if err := o.readNextObject(in); err != nil {
@@ -98,7 +98,7 @@ func (o *objectStore) readNextObject(in *packfile.Scanner) error {
 func (o *objectStore) chargeBudget(n int64) error {
 	if n < 0 || n > o.budget {
 		return lifecycle.Unavailable.Errorf("the commit unpacks to too many bytes: use a smaller repository, " +
-			"or raise Config.UnpackedBytes")
+			"or raise Config.MaxUnpackedBytes")
 	}
 	o.budget -= n
 	return nil

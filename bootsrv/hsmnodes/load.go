@@ -47,7 +47,7 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	if len(nodes) == 0 {
 		return lifecycle.Precondition.Errorf("none of the %d nodes of HSM boots from this server: check that HSM still has the nodes, or correct Overlay", len(components.Components))
 	}
-	nodes, err := bootsrv.Inherit(nodes, n.cfg.Groups)
+	nodes, err := bootsrv.ResolveGroups(nodes, n.cfg.Groups)
 	if err != nil {
 		return err
 	}

@@ -25,8 +25,8 @@ type Config struct {
 	Overlay func(c Component, n *bootsrv.Node) bool
 	Groups  []bootsrv.Group // groups for the nodes; see Node.Groups
 
-	Report func(error)  // called when a load of Run fails
-	Log    *slog.Logger // for failed loads of Run and ignored addresses; nil means discard
+	OnError func(error)  // called when a load of Run fails
+	Log     *slog.Logger // for failed loads of Run and ignored addresses; nil means discard
 }
 
 // Component is the service's record of a node, without the addresses.
@@ -77,11 +77,11 @@ func (n *Nodes) All(ctx context.Context, yield func(*bootsrv.Node) bool) error {
 	return n.index.All(ctx, yield)
 }
 
-// Run calls Load at once and then periodically until ctx ends, as described at [bootsrv.Refresh].
+// Run calls Load at once and then periodically until ctx ends, as described at [bootsrv.ReloadPeriodically].
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.WrapOp(bootsrv.Refresh(ctx, every, n.Load, func(err error) {
-		if n.cfg.Report != nil {
-			n.cfg.Report(err)
+	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.Load, func(err error) {
+		if n.cfg.OnError != nil {
+			n.cfg.OnError(err)
 		}
 		n.cfg.Log.WarnContext(ctx, "loading nodes failed; the previous list stays in use", "error", err)
 	}), "hsmnodes.Run")

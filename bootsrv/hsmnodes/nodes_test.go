@@ -252,7 +252,7 @@ func TestRun(t *testing.T) {
 		h := newRecordedHSM()
 		var reports []error
 		cfg := h.clientConfig()
-		cfg.Report = func(err error) { reports = append(reports, err) }
+		cfg.OnError = func(err error) { reports = append(reports, err) }
 		nodes := hsmnodes.New(cfg)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)

@@ -5,7 +5,7 @@
 //
 // A file is Butane if its name ends in ".butane" or ".bu", or if it has a line "variant:" and its name does not end in ".ign".
 // Anything else is Ignition, of any version 3.x. A valid Ignition config is served unchanged. Errors name the line and field, and
-// are found before a node fails to boot. [Compiler.Report] and `ncnctl bootsrv lint` return the warnings of Ignition.
+// are found before a node fails to boot. [Compiler.Warnings] and `ncnctl bootsrv lint` return the warnings of Ignition.
 //
 // A node's Ignition may be newer than this package. A config of a later version than 3.5.0 is checked by the rules of 3.5.0, and
 // served; its version, unknown keys and unknown values are warnings. Butane of an unknown version must be translated first.

@@ -25,9 +25,9 @@ storage:
 	// hostname.butane is refused: line 5, column 13, storage.files.0.path: path not absolute
 }
 
-func ExampleCompiler_Report() {
+func ExampleCompiler_Warnings() {
 	c := ignconf.New(ignconf.Config{})
-	findings, err := c.Report("n0001.ign", []byte(`{"ignition": {"version": "3.4.0"}, "storage": {"flies": []}}`))
+	findings, err := c.Warnings("n0001.ign", []byte(`{"ignition": {"version": "3.4.0"}, "storage": {"flies": []}}`))
 	fmt.Println(findings, err)
 	// Output: [line 1, column 48, storage.flies: unused key flies] <nil>
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/ignconf"
 )
 
-var small = ignconf.New(ignconf.Config{Bytes: 64 << 10, Nodes: 5000})
+var small = ignconf.New(ignconf.Config{MaxBytes: 64 << 10, MaxNodes: 5000})
 
 // assertCompileInvariants checks that an error is Invalid and has one line, and that Ignition accepts a served config.
 func assertCompileInvariants(t *testing.T, name string, data []byte) {
@@ -33,7 +33,7 @@ func assertCompileInvariants(t *testing.T, name string, data []byte) {
 	}
 	_, report, err := ignition.ParseCompatibleVersion(compiled)
 	if errors.Is(err, ignerrors.ErrUnknownVersion) {
-		warnings, _ := small.Report(name, data)
+		warnings, _ := small.Warnings(name, data)
 		require.NotEmpty(t, warnings, "a newer version is served with a warning")
 		return
 	}

@@ -20,9 +20,9 @@ import (
 
 // Config has the limits for a config. A zero field means its default.
 type Config struct {
-	Bytes int // of a config, before and after its translation. Default: 4 MiB
-	Depth int // nesting of lists and maps. Default: 64
-	Nodes int // keys and values, with YAML's aliases expanded. Default: 50,000, which take Butane some seconds
+	MaxBytes int // of a config, before and after its translation. Default: 4 MiB
+	MaxDepth int // nesting of lists and maps. Default: 64
+	MaxNodes int // keys and values, with YAML's aliases expanded. Default: 50,000, which take Butane some seconds
 }
 
 // Compiler checks Ignition configs and translates Butane configs. A Compiler is safe for concurrent use.
@@ -35,9 +35,9 @@ var (
 
 // New returns a compiler, and does no I/O.
 func New(cfg Config) *Compiler {
-	cfg.Bytes = positiveOrDefault(cfg.Bytes, 4<<20)
-	cfg.Depth = positiveOrDefault(cfg.Depth, 64)
-	cfg.Nodes = positiveOrDefault(cfg.Nodes, 50_000)
+	cfg.MaxBytes = positiveOrDefault(cfg.MaxBytes, 4<<20)
+	cfg.MaxDepth = positiveOrDefault(cfg.MaxDepth, 64)
+	cfg.MaxNodes = positiveOrDefault(cfg.MaxNodes, 50_000)
 	return &Compiler{cfg}
 }
 
@@ -56,8 +56,8 @@ func (c *Compiler) Compile(name string, data []byte) ([]byte, error) {
 	return compiled, err
 }
 
-// Report returns the warnings for a config, one line each, such as unused keys. The error is that of [Compiler.Compile].
-func (c *Compiler) Report(name string, data []byte) ([]string, error) {
+// Warnings returns the warnings for a config, one line each, such as unused keys. The error is that of [Compiler.Compile].
+func (c *Compiler) Warnings(name string, data []byte) ([]string, error) {
 	_, findings, err := c.compileWithWarnings("ignconf.Report", name, data)
 	return findings, err
 }
@@ -66,10 +66,10 @@ func (c *Compiler) compileWithWarnings(op, name string, data []byte) ([]byte, []
 	invalid := func(err error) error {
 		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%s is refused: %w", sanitizeMessage(path.Base(name)), err)
 	}
-	if c == nil || c.cfg.Bytes == 0 {
+	if c == nil || c.cfg.MaxBytes == 0 {
 		return nil, nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "make a Compiler with ignconf.New")
 	}
-	if len(data) > c.cfg.Bytes {
+	if len(data) > c.cfg.MaxBytes {
 		return nil, nil, invalid(c.sizeLimitError(len(data)))
 	}
 	var findings []string
@@ -109,7 +109,7 @@ func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
 	if err := reportError(r, err); err != nil {
 		return nil, nil, err
 	}
-	if len(translated) > c.cfg.Bytes {
+	if len(translated) > c.cfg.MaxBytes {
 		return nil, nil, c.sizeLimitError(len(translated))
 	}
 	return translated, reportWarnings(r), nil

@@ -85,7 +85,7 @@ func TestIgnitionOfTheLatestStableVersion(t *testing.T) {
 		compiled, err := c.Compile("node.ign", []byte(config))
 		require.NoError(t, err, config)
 		require.Equal(t, config, string(compiled))
-		found, err := c.Report("node.ign", []byte(config))
+		found, err := c.Warnings("node.ign", []byte(config))
 		require.NoError(t, err)
 		require.Len(t, found, warnings, config)
 	}
@@ -114,9 +114,9 @@ func TestRefused(t *testing.T) {
 		"two of a kind":       {"a.ign", `{"ignition":{"version":"3.0.0"},"systemd":{"units":[{"name":"a.service"},{"name":"a.service"}]}}`, "systemd.units.1: duplicate entry"},
 		"something behind":    {"a.ign", fmt.Sprintf(files, "3.4.0") + "x", "invalid character 'x'"},
 		"Butane":              {"a.ign", "variant: fcos\n", "invalid character 'v'"},
-		"many parts":          {"a.ign", `{"ignition":{"version":"3.0.0"},"storage":{"files":[` + strings.Repeat("{},", 50000) + "{}]}}", "Config.Nodes"},
-		"deep JSON":           {"a.ign", strings.Repeat("[", 1<<20), "deeper than the 64 of Config.Depth"},
-		"large":               {"a.ign", strings.Repeat(" ", 4<<20+1), "more than the 4194304 of Config.Bytes"},
+		"many parts":          {"a.ign", `{"ignition":{"version":"3.0.0"},"storage":{"files":[` + strings.Repeat("{},", 50000) + "{}]}}", "Config.MaxNodes"},
+		"deep JSON":           {"a.ign", strings.Repeat("[", 1<<20), "deeper than the 64 of Config.MaxDepth"},
+		"large":               {"a.ign", strings.Repeat(" ", 4<<20+1), "more than the 4194304 of Config.MaxBytes"},
 		"many errors":         {"a.ign", `{"ignition":{"version":"3.0.0"},"storage":{"files":[{"path":"a"},{"path":"b"},{"path":"c"},{"path":"d"},{"path":"e"}]}}`, "; and 2 more"},
 		"no Butane":           {"a.bu", "", "a.bu is refused: it is empty"},
 		"no variant":          {"a.bu", "version: 1.0.0\n", "variant"},
@@ -129,11 +129,11 @@ func TestRefused(t *testing.T) {
 		"a local key":         {"a.butane", "variant: fcos\nversion: 1.5.0\npasswd:\n  users:\n    - name: core\n      ssh_authorized_keys_local: [/etc/shadow]\n", "ssh_authorized_keys_local"},
 		"a local unit":        {"a.butane", "variant: fcos\nversion: 1.5.0\nsystemd:\n  units:\n    - name: a.service\n      contents_local: /etc/shadow\n", "contents_local"},
 		"two documents":       {"a.bu", "variant: fcos\nversion: 1.5.0\n---\nvariant: fcos\n", "more than one YAML document"},
-		"deep YAML":           {"a.bu", strings.Repeat("[", 2000) + strings.Repeat("]", 2000), "Config.Depth"},
+		"deep YAML":           {"a.bu", strings.Repeat("[", 2000) + strings.Repeat("]", 2000), "Config.MaxDepth"},
 		"an alias of itself":  {"a.bu", "a: &a [*a]\n", "contains it"},
 		"an alias of nothing": {"a.bu", "a: *a\n", "unknown anchor"},
-		"aliases of aliases":  {"a.bu", buildAliasBomb(9, 10), "Config.Nodes"},
-		"a tower of aliases":  {"a.bu", buildAliasBomb(100, 1), "Config.Depth"},
+		"aliases of aliases":  {"a.bu", buildAliasBomb(9, 10), "Config.MaxNodes"},
+		"a tower of aliases":  {"a.bu", buildAliasBomb(100, 1), "Config.MaxDepth"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			compiled, err := ignconf.New(ignconf.Config{}).Compile(test.file, []byte(test.data))
@@ -167,8 +167,8 @@ func TestTranslatedBytes(t *testing.T) {
 	data := []byte(text.String())
 	_, err := ignconf.New(ignconf.Config{}).Compile("a.bu", data)
 	require.NoError(t, err)
-	_, err = ignconf.New(ignconf.Config{Bytes: len(data)}).Compile("a.bu", data)
-	require.ErrorContains(t, err, "Config.Bytes")
+	_, err = ignconf.New(ignconf.Config{MaxBytes: len(data)}).Compile("a.bu", data)
+	require.ErrorContains(t, err, "Config.MaxBytes")
 }
 
 // An error gives the position of a wrong value, but not the value.
@@ -204,14 +204,14 @@ func TestReport(t *testing.T) {
 			[]string{"ignition.version: only an Ignition built with this experimental version accepts the config"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := c.Report(test.file, []byte(test.data))
+			got, err := c.Warnings(test.file, []byte(test.data))
 			require.NoError(t, err)
 			require.Empty(t, cmp.Diff(test.want, got))
 			_, err = c.Compile(test.file, []byte(test.data))
 			require.NoError(t, err, "a finding refuses nothing")
 		})
 	}
-	_, err := c.Report("a.ign", nil)
+	_, err := c.Warnings("a.ign", nil)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }

@@ -10,15 +10,15 @@ import (
 )
 
 func (c *Compiler) sizeLimitError(n int) error {
-	return fmt.Errorf("it has %d bytes, more than the %d of Config.Bytes", n, c.cfg.Bytes)
+	return fmt.Errorf("it has %d bytes, more than the %d of Config.MaxBytes", n, c.cfg.MaxBytes)
 }
 
 func (c *Compiler) depthLimitError() error {
-	return fmt.Errorf("it is nested deeper than the %d of Config.Depth", c.cfg.Depth)
+	return fmt.Errorf("it is nested deeper than the %d of Config.MaxDepth", c.cfg.MaxDepth)
 }
 
 func (c *Compiler) nodeLimitError() error {
-	return fmt.Errorf("it has more than the %d keys and values of Config.Nodes", c.cfg.Nodes)
+	return fmt.Errorf("it has more than the %d keys and values of Config.MaxNodes", c.cfg.MaxNodes)
 }
 
 // checkJSONLimits refuses JSON that is nested too deeply for recursive parsers, or has too many parts. checkJSONLimits does not check
@@ -33,7 +33,7 @@ func (c *Compiler) checkJSONLimits(data []byte) error {
 			text = !text
 		case text:
 		case b == '{' || b == '[':
-			if depth++; depth > c.cfg.Depth {
+			if depth++; depth > c.cfg.MaxDepth {
 				return c.depthLimitError()
 			}
 			nodes++
@@ -42,7 +42,7 @@ func (c *Compiler) checkJSONLimits(data []byte) error {
 		case b == ',' || b == ':':
 			nodes++
 		}
-		if nodes > c.cfg.Nodes {
+		if nodes > c.cfg.MaxNodes {
 			return c.nodeLimitError()
 		}
 	}
@@ -109,9 +109,9 @@ func (m *yamlSizer) measureNode(n *yaml.Node, at int) (yamlSize, error) {
 
 func (m *yamlSizer) checkLimits(e yamlSize, at int) error {
 	switch c := m.cfg; {
-	case e.nodes > c.cfg.Nodes:
+	case e.nodes > c.cfg.MaxNodes:
 		return c.nodeLimitError()
-	case at+e.depth > c.cfg.Depth:
+	case at+e.depth > c.cfg.MaxDepth:
 		return c.depthLimitError()
 	}
 	return nil

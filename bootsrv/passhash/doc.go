@@ -4,5 +4,5 @@
 //	check := passhash.New(passhash.Config{Hash: lifecycle.NewSecret("$argon2id$v=19$m=65536,t=3,p=4$…")})
 //	server := bootsrv.New(bootsrv.Config{Password: check.Check})
 //
-// Hashes have the form that the commands argon2 and htpasswd -B print. [Make] returns a new hash.
+// Hashes have the form that the commands argon2 and htpasswd -B print. [Hash] returns a new hash.
 package passhash

@@ -10,7 +10,7 @@ import (
 )
 
 func ExampleNew() {
-	hash, err := passhash.Make(lifecycle.NewSecret("correct horse"))
+	hash, err := passhash.Hash(lifecycle.NewSecret("correct horse"))
 	if err != nil {
 		fmt.Println(err)
 		return

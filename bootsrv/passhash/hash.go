@@ -31,13 +31,13 @@ type passwordHash interface {
 func parseHash(text string) (passwordHash, error) {
 	switch {
 	case text == "":
-		return nil, invalidHashErrorf("is empty: make one with passhash.Make")
+		return nil, invalidHashErrorf("is empty: make one with passhash.Hash")
 	case strings.HasPrefix(text, "$argon2id$"):
 		return parseArgon2(text)
 	case strings.HasPrefix(text, "$2a$"), strings.HasPrefix(text, "$2b$"), strings.HasPrefix(text, "$2y$"):
 		return parseBcrypt(text)
 	}
-	return nil, invalidHashErrorf("is neither argon2id nor bcrypt: make one with passhash.Make")
+	return nil, invalidHashErrorf("is neither argon2id nor bcrypt: make one with passhash.Hash")
 }
 
 func invalidHashErrorf(format string, args ...any) error {
@@ -123,11 +123,11 @@ func (h *argon2Hash) matchesPassword(password lifecycle.Secret) bool {
 	return subtle.ConstantTimeCompare(sum, h.sum) == 1 && len(given) > 0
 }
 
-// Make returns the argon2id hash of a password, with the parameters that RFC 9106 section 4 recommends second: 64 MiB, 3
+// Hash returns the argon2id hash of a password, with the parameters that RFC 9106 section 4 recommends second: 64 MiB, 3
 // passes, 4 threads. Error: Invalid for an empty password.
-func Make(password lifecycle.Secret) (lifecycle.Secret, error) {
+func Hash(password lifecycle.Secret) (lifecycle.Secret, error) {
 	if password.IsZero() {
-		return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Invalid, "passhash.Make", "the password is empty: choose one")
+		return lifecycle.Secret{}, lifecycle.OpErrorf(lifecycle.Invalid, "passhash.Hash", "the password is empty: choose one")
 	}
 	salt := make([]byte, 16)
 	_, _ = rand.Read(salt) // never fails

@@ -10,9 +10,9 @@ import (
 
 // Config has the password's hash, and limits for the checks.
 type Config struct {
-	Hash     lifecycle.Secret // "$argon2id$v=19$m=…,t=…,p=…$salt$hash" or "$2b$12$…"
-	Parallel int              // concurrent checks, each with the memory of the hash's parameters; 0 means 2
-	Wait     time.Duration    // for a check to begin; 0 means 5 s
+	Hash          lifecycle.Secret // "$argon2id$v=19$m=…,t=…,p=…$salt$hash" or "$2b$12$…"
+	MaxConcurrent int              // concurrent checks, each with the memory of the hash's parameters; 0 means 2
+	QueueTimeout  time.Duration    // for a check to begin; 0 means 5 s
 }
 
 // Checker checks passwords. A Checker is safe for concurrent use.
@@ -24,20 +24,20 @@ type Checker struct {
 
 // New returns a checker. The first check reports a malformed hash.
 func New(cfg Config) *Checker {
-	if cfg.Parallel <= 0 {
-		cfg.Parallel = 2
+	if cfg.MaxConcurrent <= 0 {
+		cfg.MaxConcurrent = 2
 	}
-	if cfg.Wait <= 0 {
-		cfg.Wait = 5 * time.Second
+	if cfg.QueueTimeout <= 0 {
+		cfg.QueueTimeout = 5 * time.Second
 	}
 	return &Checker{
-		cfg: cfg, slots: make(chan struct{}, cfg.Parallel),
+		cfg: cfg, slots: make(chan struct{}, cfg.MaxConcurrent),
 		parse: sync.OnceValues(func() (passwordHash, error) { return parseHash(cfg.Hash.Reveal()) }),
 	}
 }
 
 // Check reports whether the password is correct. Every password, including the empty one, takes the same work. Errors: Invalid
-// for a malformed hash; Unavailable when other checks delayed this one for longer than Config.Wait; Canceled and Timeout when
+// for a malformed hash; Unavailable when other checks delayed this one for longer than Config.QueueTimeout; Canceled and Timeout when
 // ctx ended first.
 func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, error) {
 	const op = "passhash.Check"
@@ -45,7 +45,7 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	if err != nil {
 		return false, lifecycle.WrapOp(err, op)
 	}
-	timer := time.NewTimer(c.cfg.Wait)
+	timer := time.NewTimer(c.cfg.QueueTimeout)
 	defer timer.Stop()
 	select {
 	case c.slots <- struct{}{}:
@@ -53,7 +53,7 @@ func (c *Checker) Check(ctx context.Context, password lifecycle.Secret) (bool, e
 	case <-ctx.Done():
 		return false, lifecycle.WrapOp(ctx.Err(), op)
 	case <-timer.C:
-		return false, lifecycle.OpErrorf(lifecycle.Unavailable, op, "%d passwords are being checked: try again", c.cfg.Parallel)
+		return false, lifecycle.OpErrorf(lifecycle.Unavailable, op, "%d passwords are being checked: try again", c.cfg.MaxConcurrent)
 	}
 	if err := ctx.Err(); err != nil {
 		return false, lifecycle.WrapOp(err, op)

@@ -19,7 +19,7 @@ var _ bootsrv.PasswordCheck = (*passhash.Checker)(nil).Check
 
 func makeArgon2Hash(t *testing.T, password string) lifecycle.Secret {
 	t.Helper()
-	h, err := passhash.Make(lifecycle.NewSecret(password))
+	h, err := passhash.Hash(lifecycle.NewSecret(password))
 	require.NoError(t, err)
 	return h
 }
@@ -89,7 +89,7 @@ func TestHashes(t *testing.T) {
 			}
 		}
 	}
-	_, err := passhash.Make(lifecycle.Secret{})
+	_, err := passhash.Hash(lifecycle.Secret{})
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 }
 
@@ -104,7 +104,7 @@ func TestEnded(t *testing.T) {
 // Concurrent checks are limited, and a check that waits too long gets an error.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), Parallel: 1, Wait: 3 * time.Second})
+		c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), MaxConcurrent: 1, QueueTimeout: 3 * time.Second})
 		leave := passhash.AcquireSlot(c)
 		began := time.Now()
 		_, err := c.Check(t.Context(), lifecycle.NewSecret("x"))

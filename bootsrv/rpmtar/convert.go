@@ -22,7 +22,7 @@ import (
 // (checked at each read and write); otherwise the error of the reader or the writer, with its kind.
 func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Writer) error {
 	const op = "rpmtar.Convert"
-	if c == nil || c.cfg.Bytes == 0 {
+	if c == nil || c.cfg.MaxBytes == 0 {
 		return lifecycle.OpErrorf(lifecycle.Invalid, op, "make a Converter with rpmtar.New")
 	}
 	if rpm == nil || tarball == nil {
@@ -46,9 +46,9 @@ func (c *Converter) Convert(ctx context.Context, rpm io.Reader, tarball io.Write
 
 func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {
 	buffered := bufio.NewReaderSize(in, 64<<10)
-	h, err := rpmfile.ReadHeader(buffered, c.HeaderBytes)
+	h, err := rpmfile.ReadHeader(buffered, c.MaxHeaderBytes)
 	if errors.Is(err, rpmfile.ErrTooLarge) {
-		return fmt.Errorf("%w; the limit is Config.HeaderBytes", err)
+		return fmt.Errorf("%w; the limit is Config.MaxHeaderBytes", err)
 	}
 	if err != nil {
 		return err
@@ -82,8 +82,8 @@ func (p *tarBuilder) copyPayload(in *trackingReader, r *bufio.Reader) error {
 		return err
 	}
 	defer stop()
-	b := &limitedPayloadReader{r: plain, in: in, cfg: p.cfg, left: p.cfg.Bytes + p.listing.maxPayloadOverhead()}
-	a := &cpioReader{r: b, maxNameBytes: p.cfg.NameBytes}
+	b := &limitedPayloadReader{r: plain, in: in, cfg: p.cfg, left: p.cfg.MaxBytes + p.listing.maxPayloadOverhead()}
+	a := &cpioReader{r: b, maxNameBytes: p.cfg.MaxNameBytes}
 	for {
 		it, err := a.nextEntry()
 		if err == io.EOF {

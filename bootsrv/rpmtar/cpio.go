@@ -74,7 +74,7 @@ func (a *cpioReader) readNewcHeader() (cpioEntry, error) {
 		return cpioEntry{}, errPayload
 	}
 	if length > int64(a.maxNameBytes)+3 { // rpm writes "./" before it
-		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.NameBytes", length, a.maxNameBytes)
+		return cpioEntry{}, fmt.Errorf("its payload has a name of %d bytes, more than the %d of Config.MaxNameBytes", length, a.maxNameBytes)
 	}
 	name := make([]byte, length)
 	if _, err := io.ReadFull(a.r, name); err != nil {

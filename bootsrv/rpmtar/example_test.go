@@ -19,7 +19,7 @@ func ExampleConverter_Convert() {
 	}
 	defer rpm.Close()
 	var tarball bytes.Buffer
-	c := rpmtar.New(rpmtar.Config{Bytes: 1 << 30})
+	c := rpmtar.New(rpmtar.Config{MaxBytes: 1 << 30})
 	if err := c.Convert(context.Background(), rpm, &tarball); err != nil {
 		fmt.Println(err)
 		return

@@ -107,7 +107,7 @@ func (c Config) readFileList(h rpmfile.Header) (*fileList, error) {
 	if err := l.groupHardLinks(h); err != nil {
 		return nil, err
 	}
-	return l, l.validateFiles(c.Bytes)
+	return l, l.validateFiles(c.MaxBytes)
 }
 
 // readFileNames returns the original names of the files.
@@ -119,8 +119,8 @@ func (c Config) readFileNames(h rpmfile.Header) ([]string, error) {
 		}
 	}
 	n := h.Count(tag)
-	if n > c.Entries {
-		return nil, fmt.Errorf("it has %d files, more than the %d of Config.Entries", n, c.Entries)
+	if n > c.MaxEntries {
+		return nil, fmt.Errorf("it has %d files, more than the %d of Config.MaxEntries", n, c.MaxEntries)
 	}
 	bases, err := c.readStringTag(h, tag, n)
 	if err != nil || tag == tagOldFilenames {
@@ -142,11 +142,11 @@ func (c Config) readFileNames(h rpmfile.Header) ([]string, error) {
 		if of[i] >= uint64(len(dirs)) {
 			return nil, fmt.Errorf("file %q is in no directory", base)
 		}
-		if bases[i] = dirs[of[i]] + base; len(bases[i]) > c.NameBytes {
-			return nil, fmt.Errorf("a name has %d bytes, more than the %d of Config.NameBytes", len(bases[i]), c.NameBytes)
+		if bases[i] = dirs[of[i]] + base; len(bases[i]) > c.MaxNameBytes {
+			return nil, fmt.Errorf("a name has %d bytes, more than the %d of Config.MaxNameBytes", len(bases[i]), c.MaxNameBytes)
 		}
-		if total += int64(len(bases[i])); total > c.HeaderBytes {
-			return nil, fmt.Errorf("its names have more than the %d bytes of Config.HeaderBytes", c.HeaderBytes)
+		if total += int64(len(bases[i])); total > c.MaxHeaderBytes {
+			return nil, fmt.Errorf("its names have more than the %d bytes of Config.MaxHeaderBytes", c.MaxHeaderBytes)
 		}
 	}
 	return bases, nil
@@ -156,8 +156,8 @@ func (c Config) readFileNames(h rpmfile.Header) ([]string, error) {
 func (c Config) readStringTag(h rpmfile.Header, tag uint32, n int) ([]string, error) {
 	texts, err := h.Strings(tag, n)
 	for _, text := range texts {
-		if len(text) > c.NameBytes {
-			return nil, fmt.Errorf("tag %d of its header has a name of %d bytes, more than the %d of Config.NameBytes", tag, len(text), c.NameBytes)
+		if len(text) > c.MaxNameBytes {
+			return nil, fmt.Errorf("tag %d of its header has a name of %d bytes, more than the %d of Config.MaxNameBytes", tag, len(text), c.MaxNameBytes)
 		}
 	}
 	return texts, err
@@ -174,8 +174,8 @@ func (c Config) readFileAttributes(h rpmfile.Header, l *fileList) error {
 		set func(*file, uint64) error
 	}{
 		{sizes, func(f *file, v uint64) error {
-			if f.size = int64(v); f.size < 0 || f.size > c.Bytes {
-				return fmt.Errorf("%q has more than the %d bytes of Config.Bytes", f.name, c.Bytes)
+			if f.size = int64(v); f.size < 0 || f.size > c.MaxBytes {
+				return fmt.Errorf("%q has more than the %d bytes of Config.MaxBytes", f.name, c.MaxBytes)
 			}
 			return nil
 		}},
@@ -286,7 +286,7 @@ func (l *fileList) validateFiles(limit int64) error {
 			return fmt.Errorf("%q is not a file, directory or symbolic link (mode %o): devices are not unpacked", f.name, f.mode)
 		}
 		if total > limit {
-			return fmt.Errorf("its files have more than the %d bytes of Config.Bytes", limit)
+			return fmt.Errorf("its files have more than the %d bytes of Config.MaxBytes", limit)
 		}
 		for dir := parentDir(f.name); dir != "" && !looked[dir]; dir = parentDir(dir) {
 			looked[dir] = true

@@ -17,7 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 )
 
-var small = rpmtar.Config{HeaderBytes: 1 << 20, Entries: 1000, Bytes: 1 << 20}
+var small = rpmtar.Config{MaxHeaderBytes: 1 << 20, MaxEntries: 1000, MaxBytes: 1 << 20}
 
 // assertConvertInvariants checks what every conversion promises: an error is the package's fault, and a tar can be unpacked safely.
 func assertConvertInvariants(t *testing.T, rpm []byte) {

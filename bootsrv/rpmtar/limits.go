@@ -69,10 +69,10 @@ func (b *limitedPayloadReader) Read(p []byte) (int, error) {
 	b.left -= int64(n)
 	b.read += int64(n)
 	if b.left < 0 {
-		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.Bytes", b.cfg.Bytes)
+		return 0, fmt.Errorf("its payload has more than the %d bytes of Config.MaxBytes", b.cfg.MaxBytes)
 	}
-	if b.read > ratioCheckThreshold && b.read/b.cfg.Ratio > b.in.read {
-		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, the limit in Config.Ratio", b.cfg.Ratio)
+	if b.read > ratioCheckThreshold && b.read/b.cfg.MaxRatio > b.in.read {
+		return 0, fmt.Errorf("its payload unpacks to more than %d times its size, the limit in Config.MaxRatio", b.cfg.MaxRatio)
 	}
 	return n, err
 }

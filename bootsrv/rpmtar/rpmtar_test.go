@@ -232,7 +232,7 @@ func TestRefused(t *testing.T) {
 func TestBounds(t *testing.T) {
 	two := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("12345")}, rpmpack.RPMFile{Name: "/usr/b", Body: []byte("12345")})
 	for field, cfg := range map[string]rpmtar.Config{
-		"HeaderBytes": {HeaderBytes: 100}, "Entries": {Entries: 1}, "Bytes": {Bytes: 9}, "NameBytes": {NameBytes: 5},
+		"MaxHeaderBytes": {MaxHeaderBytes: 100}, "MaxEntries": {MaxEntries: 1}, "MaxBytes": {MaxBytes: 9}, "MaxNameBytes": {MaxNameBytes: 5},
 	} {
 		t.Run(field, func(t *testing.T) {
 			_, err := convertBytes(t, cfg, two)
@@ -240,15 +240,15 @@ func TestBounds(t *testing.T) {
 			require.ErrorContains(t, err, "Config."+field)
 		})
 	}
-	_, err := convertBytes(t, rpmtar.Config{HeaderBytes: 3000, Entries: 2, Bytes: 10, NameBytes: 100}, two)
+	_, err := convertBytes(t, rpmtar.Config{MaxHeaderBytes: 3000, MaxEntries: 2, MaxBytes: 10, MaxNameBytes: 100}, two)
 	require.NoError(t, err)
 
 	// 20 MiB of zeros that a header of a few bytes announces.
 	bomb := buildRPM(t, "zstd", nil, rpmpack.RPMFile{Name: "/bomb", Body: make([]byte, 20<<20)})
 	_, err = convertBytes(t, rpmtar.Config{}, bomb)
 	require.ErrorIs(t, err, lifecycle.Invalid)
-	require.ErrorContains(t, err, "Config.Ratio")
-	_, err = convertBytes(t, rpmtar.Config{Ratio: 1 << 20}, bomb)
+	require.ErrorContains(t, err, "Config.MaxRatio")
+	_, err = convertBytes(t, rpmtar.Config{MaxRatio: 1 << 20}, bomb)
 	require.NoError(t, err)
 }
 
@@ -261,10 +261,10 @@ func TestBehindTheEnd(t *testing.T) {
 	plain, err := io.ReadAll(zip)
 	require.NoError(t, err)
 
-	_, err = convertBytes(t, rpmtar.Config{Bytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 512)...)...))
+	_, err = convertBytes(t, rpmtar.Config{MaxBytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 512)...)...))
 	require.NoError(t, err, "cpio fills its last block")
-	_, err = convertBytes(t, rpmtar.Config{Bytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 4<<20)...)...))
-	require.ErrorContains(t, err, "Config.Bytes")
+	_, err = convertBytes(t, rpmtar.Config{MaxBytes: 1 << 20}, append(bytes.Clone(header), append(plain, make([]byte, 4<<20)...)...))
+	require.ErrorContains(t, err, "Config.MaxBytes")
 	_, err = convertBytes(t, rpmtar.Config{}, append(bytes.Clone(header), payload[:len(payload)-3]...))
 	require.ErrorIs(t, err, lifecycle.Invalid, "the checksum is missing")
 }
@@ -303,7 +303,7 @@ func TestNumberedPayload(t *testing.T) {
 		"an end": {"07070X00000000", "ends early"}, "half a file": {"07070X00000002\x00\x00hel", "ends early"}, "no end": {whole, "ends early"},
 		"a file twice": {whole + dir + end, `has "d" twice`}, "a file less": {dir + linked + end, `lacks "d/l"`},
 		"another magic": {"070702", "not a cpio"}, "no name": {"070701" + strings.Repeat("0", 104), "not a cpio"},
-		"a huge name": {"070701" + strings.Repeat("0", 88) + "7fffffff00000000", "Config.NameBytes"},
+		"a huge name": {"070701" + strings.Repeat("0", 88) + "7fffffff00000000", "Config.MaxNameBytes"},
 		"a sign":      {"070701" + strings.Repeat("0", 48) + "-0000001" + strings.Repeat("0", 32) + "0000000200000000a\x00", "not a cpio"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -328,8 +328,8 @@ func TestHeader(t *testing.T) {
 		to   uint32
 		want string
 	}{
-		"tags": {intro + 8, 1 << 31, "2147483648 tags"}, "size": {intro + 12, 1 << 31, "Config.HeaderBytes"}, "larger than the file": {intro + 12, 60 << 20, "ends early"},
-		"names outside": {names + 8, 1 << 30, "outside"}, "names behind all": {names + 8, 1<<32 - 1, "outside"}, "many names": {names + 12, 1 << 31, "Config.Entries"},
+		"tags": {intro + 8, 1 << 31, "2147483648 tags"}, "size": {intro + 12, 1 << 31, "Config.MaxHeaderBytes"}, "larger than the file": {intro + 12, 60 << 20, "ends early"},
+		"names outside": {names + 8, 1 << 30, "outside"}, "names behind all": {names + 8, 1<<32 - 1, "outside"}, "many names": {names + 12, 1 << 31, "Config.MaxEntries"},
 		"more names than bytes": {names + 12, 100_000, "wrong type or number"}, "no directory": {names - 16 + 12, 1 << 31, "wrong type or number"},
 		"sizes outside": {sizes + 8, 1 << 30, "outside"}, "sizes half outside": {sizes + 8, binary.BigEndian.Uint32(rpm[intro+12:]) - 2, "wrong type or number"}, "many sizes": {sizes + 12, 1 << 31, "wrong type or number"}, "sizes of no type": {sizes + 4, 77, "wrong type or number"},
 		"no names": {names, 9999, `a file "/usr/a" that its header does not have`},

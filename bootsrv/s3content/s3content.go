@@ -29,9 +29,9 @@ type Config struct {
 	HTTP    *http.Client  // CA bundle, tracing; nil means a plain client without a proxy. Its Timeout is not used
 	Timeout time.Duration // of a request, and of a transfer without progress; 0 means 10 s
 
-	CheckEvery time.Duration // how long an answer of the store is cached; 0 means 1 s
+	CacheTTL   time.Duration // how long an answer of the store is cached; 0 means 1 s
 	CacheBytes int64         // of small objects in memory; 0 means 32 MiB
-	Spool      string        // directory for the temporary files of Store; empty means [os.TempDir]
+	SpoolDir   string        // directory for the temporary files of Store; empty means [os.TempDir]
 }
 
 const (
@@ -63,7 +63,7 @@ var (
 // New returns a content, and does no I/O; the first use reports a bad Config as Invalid.
 func New(cfg Config) *Content {
 	cfg.Timeout = cmp.Or(cfg.Timeout, 10*time.Second)
-	cfg.CheckEvery = cmp.Or(cfg.CheckEvery, time.Second)
+	cfg.CacheTTL = cmp.Or(cfg.CacheTTL, time.Second)
 	cfg.CacheBytes = cmp.Or(cfg.CacheBytes, 32<<20)
 	client := s3client.Config{
 		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,
@@ -101,8 +101,8 @@ func (cfg Config) validate() error {
 		return fmt.Errorf("Prefix %.100q must be a valid name without a trailing slash", cfg.Prefix)
 	case cfg.Credentials == nil:
 		return errors.New("Credentials are missing")
-	case cfg.CheckEvery < 0 || cfg.CacheBytes < 0:
-		return errors.New("CheckEvery or CacheBytes is negative")
+	case cfg.CacheTTL < 0 || cfg.CacheBytes < 0:
+		return errors.New("CacheTTL or CacheBytes is negative")
 	}
 	return nil
 }

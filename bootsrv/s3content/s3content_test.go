@@ -45,7 +45,7 @@ func startServer(t *testing.T, h http.Handler) s3content.Config {
 	t.Cleanup(srv.Close)
 	return s3content.Config{
 		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
-		CheckEvery: 5 * time.Millisecond, Timeout: 5 * time.Second, Spool: t.TempDir(),
+		CacheTTL: 5 * time.Millisecond, Timeout: 5 * time.Second, SpoolDir: t.TempDir(),
 	}
 }
 
@@ -68,11 +68,11 @@ func requireKind(t *testing.T, kind lifecycle.Kind, err error) {
 
 func TestContent(t *testing.T) {
 	for _, prefix := range []string{"", "site/a"} {
-		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentRig {
+		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
 			s := newFakeS3()
 			cfg := startServer(t, s)
 			cfg.Prefix = prefix
-			return bootsrvtest.ContentRig{Content: s3content.New(cfg), Put: func(_ context.Context, name string, data []byte) error {
+			return bootsrvtest.ContentHarness{Content: s3content.New(cfg), Put: func(_ context.Context, name string, data []byte) error {
 				s.putObject(strings.TrimPrefix(prefix+"/"+name, "/"), string(data))
 				return nil
 			}}
@@ -111,7 +111,7 @@ func TestConfig(t *testing.T) {
 func TestSmallObjectsComeFromMemory(t *testing.T) {
 	s := newFakeS3()
 	cfg := startServer(t, s)
-	cfg.CheckEvery = time.Hour
+	cfg.CacheTTL = time.Hour
 	c := s3content.New(cfg)
 	s.putObject("kickstarts/a", "one")
 	var wg sync.WaitGroup
@@ -125,7 +125,7 @@ func TestSmallObjectsComeFromMemory(t *testing.T) {
 	wg.Wait()
 	require.Equal(t, []string{"GET kickstarts/a"}, s.takeRequests())
 
-	cfg.CheckEvery = time.Nanosecond
+	cfg.CacheTTL = time.Nanosecond
 	c = s3content.New(cfg)
 	readFile(t, c, "kickstarts/a")
 	var sent atomic.Int64
@@ -152,7 +152,7 @@ func TestSmallObjectsComeFromMemory(t *testing.T) {
 func TestMemoryIsBounded(t *testing.T) {
 	s := newFakeS3()
 	cfg := startServer(t, s)
-	cfg.CheckEvery, cfg.CacheBytes = time.Hour, 10_000
+	cfg.CacheTTL, cfg.CacheBytes = time.Hour, 10_000
 	c := s3content.New(cfg)
 	_, err := c.Open(t.Context(), "kickstarts/none")
 	requireKind(t, lifecycle.NotFound, err)
@@ -181,7 +181,7 @@ func largeContent() string {
 func TestLargeObjectsAreStreamed(t *testing.T) {
 	s := newFakeS3()
 	cfg := startServer(t, s)
-	cfg.CheckEvery = time.Hour
+	cfg.CacheTTL = time.Hour
 	c := s3content.New(cfg)
 	data := largeContent()
 	s.putObject("clientpkgs/rpm/a", data)
@@ -266,7 +266,7 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 			s := newFakeS3()
 			s.putObject("a", data)
 			cfg := startServer(t, s)
-			cfg.CheckEvery, cfg.Timeout = time.Hour, 300*time.Millisecond
+			cfg.CacheTTL, cfg.Timeout = time.Hour, 300*time.Millisecond
 			var n atomic.Int32
 			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool { return tt.cut(s, w, r, n.Add(1)) })
 			f, err := s3content.New(cfg).Open(t.Context(), "a")
@@ -375,7 +375,7 @@ func TestStoreWorksAgain(t *testing.T) {
 	s := newFakeS3()
 	s.putObject("a", "one")
 	cfg := startServer(t, s)
-	cfg.CheckEvery = time.Nanosecond
+	cfg.CacheTTL = time.Nanosecond
 	c := s3content.New(cfg)
 	readFile(t, c, "a")
 	s.setInterceptor(func(w http.ResponseWriter, _ *http.Request, _ string) bool {
@@ -415,7 +415,7 @@ func TestOpenIsCanceled(t *testing.T) {
 	s := newFakeS3()
 	s.putObject("a", "one")
 	cfg := startServer(t, s)
-	cfg.CheckEvery = time.Hour
+	cfg.CacheTTL = time.Hour
 	c := s3content.New(cfg)
 	asked, release := make(chan struct{}), make(chan struct{})
 	s.setInterceptor(func(http.ResponseWriter, *http.Request, string) bool { close(asked); <-release; return false })
@@ -508,7 +508,7 @@ func TestKeep(t *testing.T) {
 			require.NoError(t, c.Store(t.Context(), "clientpkgs/tar/a.tar.gz", write(text)))
 			got, _ := s.getObject("clientpkgs/tar/a.tar.gz")
 			require.Equal(t, sha256Hex(text), sha256Hex(got))
-			left, err := os.ReadDir(cfg.Spool)
+			left, err := os.ReadDir(cfg.SpoolDir)
 			require.NoError(t, err)
 			require.Empty(t, left)
 		})
@@ -527,7 +527,7 @@ func TestKeep(t *testing.T) {
 	t.Run("it is seen at once", func(t *testing.T) {
 		s := newFakeS3()
 		cfg := startServer(t, s)
-		cfg.CheckEvery = time.Hour
+		cfg.CacheTTL = time.Hour
 		c := s3content.New(cfg)
 		_, err := c.Open(t.Context(), "tar/a")
 		requireKind(t, lifecycle.NotFound, err)
@@ -551,7 +551,7 @@ func TestKeep(t *testing.T) {
 			return r.Method == http.MethodPut
 		})
 		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).Store(t.Context(), "a", write("x")))
-		cfg.Spool += "/none"
+		cfg.SpoolDir += "/none"
 		requireKind(t, lifecycle.Unavailable, s3content.New(cfg).Store(t.Context(), "a", write("x")))
 	})
 }
@@ -569,7 +569,7 @@ func TestKeepOverTLS(t *testing.T) {
 		return false
 	})
 	c := s3content.New(s3content.Config{
-		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(), Spool: t.TempDir(),
+		Endpoint: srv.URL, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(), SpoolDir: t.TempDir(),
 	})
 	require.NoError(t, c.Store(t.Context(), "a", func(w io.Writer) error { _, err := w.Write([]byte("one")); return err }))
 	require.Equal(t, "+XxdKZQb+xsv2rCHSQargg==", digest.Load())

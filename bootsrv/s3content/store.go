@@ -21,7 +21,7 @@ import (
 
 // Store stores the output of write under name, unless the object exists. The request has the header If-None-Match, so that the
 // store does not replace an object of another server. With a store that lacks this header, the last of two concurrent calls
-// wins. Before the request, Store writes the output to an unnamed temporary file in Config.Spool.
+// wins. Before the request, Store writes the output to an unnamed temporary file in Config.SpoolDir.
 func (c *Content) Store(ctx context.Context, name string, write func(io.Writer) error) error {
 	return lifecycle.WrapOp(c.storeIfAbsent(ctx, name, write), "s3content.Store")
 }
@@ -66,9 +66,9 @@ func (c *Content) objectExists(ctx context.Context, key string) (bool, error) {
 // writeTempFile returns a temporary file with the output of write, its MD5 in base64, and its size.
 func (c *Content) writeTempFile(write func(io.Writer) error) (*os.File, string, int64, error) {
 	fail := func(err error) error {
-		return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.Spool", err)
+		return lifecycle.Unavailable.Errorf("cannot write the temporary file: %w; free some space in Config.SpoolDir", err)
 	}
-	file, err := os.CreateTemp(c.cfg.Spool, "s3content-*")
+	file, err := os.CreateTemp(c.cfg.SpoolDir, "s3content-*")
 	if err != nil {
 		return nil, "", 0, fail(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/ncnkit/lifecycle/internal/cache"
 )
 
-// ttlCache caches answers of the store by name for Config.CheckEvery. Concurrent calls for a name share
+// ttlCache caches answers of the store by name for Config.CacheTTL. Concurrent calls for a name share
 // one request. A ttlCache is safe for concurrent use.
 type ttlCache[T any] struct {
 	cfg   Config
@@ -46,7 +46,7 @@ func (m *ttlCache[T]) get(ctx context.Context, name string) (none T, err error) 
 		return none, err
 	}
 	a := m.entries.Get(name)
-	if time.Since(a.at) >= m.cfg.CheckEvery {
+	if time.Since(a.at) >= m.cfg.CacheTTL {
 		r := flightKey{name, m.writes.Load()}
 		a, err = m.flights.Do(ctx, r, func(ctx context.Context) (cacheEntry[T], error) { return m.refreshEntry(ctx, r), nil })
 		if err != nil {
@@ -59,7 +59,7 @@ func (m *ttlCache[T]) get(ctx context.Context, name string) (none T, err error) 
 // refreshEntry asks the store, and caches the answer. The time limit includes the wait for a free slot.
 func (m *ttlCache[T]) refreshEntry(ctx context.Context, r flightKey) (a cacheEntry[T]) {
 	last := m.entries.Get(r.name)
-	if time.Since(last.at) < m.cfg.CheckEvery { // another request has just ended
+	if time.Since(last.at) < m.cfg.CacheTTL { // another request has just ended
 		return last
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.cfg.Timeout)

@@ -112,7 +112,7 @@ func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.N
 	if len(nodes) == 0 {
 		return nil, lifecycle.Precondition.Errorf("there is no node in %s: check that it is the right directory, and mounted; %s", d.cfg.Dir, formatHint)
 	}
-	return bootsrv.Inherit(nodes, groups)
+	return bootsrv.ResolveGroups(nodes, groups)
 }
 
 // readFile reads a file. readFile repeats the checks of statFiles, because the file may have been replaced.

@@ -24,7 +24,7 @@
 //	    attributes:
 //	      rack: 4
 //
-// Only name is required. Values are texts, without YAML's conversions: the rack is "4", and on is "on". See [bootsrv.Inherit]
+// Only name is required. Values are texts, without YAML's conversions: the rack is "4", and on is "on". See [bootsrv.ResolveGroups]
 // for the precedence of attributes.
 //
 // Files are checked strictly, because a mistake can keep a node from booting. Unknown or duplicate fields, anchors, aliases,

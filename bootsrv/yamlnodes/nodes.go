@@ -17,7 +17,7 @@ type Config struct {
 	Dir           string
 	MaxFileBytes  int64        // bytes of one file. Default: 4 MiB
 	MaxTotalBytes int64        // bytes of all. Default: 64 MiB
-	Report        func(error)  // called when a load of Run fails; repeated errors are reported once
+	OnError       func(error)  // called when a load of Run fails; repeated errors are reported once
 	Log           *slog.Logger // likewise; nil means discard
 }
 
@@ -98,7 +98,7 @@ func (n *Nodes) readAndReplace(ctx context.Context) ([]fileStamp, error) {
 // polling interval. Run compares names, inodes, sizes and times. Changed files are loaded when two polls in a row find the same
 // state, so that Run does not load incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.WrapOp(bootsrv.Refresh(ctx, every, n.pollOnce, n.reportError), "yamlnodes.Run")
+	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.pollOnce, n.reportError), "yamlnodes.Run")
 }
 
 // pollOnce loads changed files when they have settled.
@@ -157,8 +157,8 @@ func (n *Nodes) reportError(err error) {
 	if known {
 		return
 	}
-	if n.cfg.Report != nil {
-		n.cfg.Report(err)
+	if n.cfg.OnError != nil {
+		n.cfg.OnError(err)
 	}
 	if n.cfg.Log != nil {
 		n.cfg.Log.Warn("loading nodes failed; the previous list stays in use", "dir", n.cfg.Dir, "error", err)

@@ -277,7 +277,7 @@ func TestRun(t *testing.T) {
 		var mu sync.Mutex
 		var told []error
 		var log bytes.Buffer
-		n := yamlnodes.New(yamlnodes.Config{Dir: dir, Log: slog.New(slog.NewTextHandler(&log, nil)), Report: func(err error) {
+		n := yamlnodes.New(yamlnodes.Config{Dir: dir, Log: slog.New(slog.NewTextHandler(&log, nil)), OnError: func(err error) {
 			mu.Lock()
 			defer mu.Unlock()
 			told = append(told, err)
@@ -452,7 +452,7 @@ func FuzzParse(f *testing.F) {
 			require.NotEmpty(t, err.Error())
 			return
 		}
-		merged, err := bootsrv.Inherit(nodes, groups)
+		merged, err := bootsrv.ResolveGroups(nodes, groups)
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			return

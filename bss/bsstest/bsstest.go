@@ -340,8 +340,8 @@ func testArmAndDisarm(tb TB, api bss.API, _ options) {
 			tb.Fatalf("Get: %v", err)
 		}
 		got := bss.ParseParams(e.Params).All("metal.no-wipe")
-		if !reflect.DeepEqual(got, []string{step.value}) || bss.Armed(e) != (step.value == "0") {
-			tb.Errorf("%s: metal.no-wipe is %q, armed %t", step.name, got, bss.Armed(e))
+		if !reflect.DeepEqual(got, []string{step.value}) || bss.IsArmed(e) != (step.value == "0") {
+			tb.Errorf("%s: metal.no-wipe is %q, armed %t", step.name, got, bss.IsArmed(e))
 		}
 	}
 }

@@ -24,11 +24,11 @@ type TB = conformance.TB
 
 // Site is what the suites use of a site. A Site is a plain value.
 type Site struct {
-	Nodes    []string      // xnames of at least 3 nodes that are idle, in service, and may be rebooted
-	Group    string        // an empty group
-	Template string        // a boot template of all of the nodes
-	Poll     time.Duration // polling interval
-	Timeout  time.Duration // for a reboot to end
+	Nodes        []string      // xnames of at least 3 nodes that are idle, in service, and may be rebooted
+	Group        string        // an empty group
+	Template     string        // a boot template of all of the nodes
+	PollInterval time.Duration // polling interval
+	Timeout      time.Duration // for a reboot to end
 }
 
 func requireNoError(tb TB, what string, err error) {
@@ -82,7 +82,7 @@ func WLM(tb TB, w crus.WLM, s Site) {
 	// soon waits until all nodes are as wanted: a workload manager may need a moment.
 	soon := func(what string, xnames []string, as func(crus.Node) bool) {
 		tb.Helper()
-		err := lifecycle.Wait(ctx, what, s.Poll, s.Timeout, func(ctx context.Context) (bool, string, error) {
+		err := lifecycle.Wait(ctx, what, s.PollInterval, s.Timeout, func(ctx context.Context) (bool, string, error) {
 			nodes, err := w.Nodes(ctx, xnames)
 			if err == nil && len(nodes) != len(xnames) {
 				err = lifecycle.Internal.Errorf("want %d nodes, got %d", len(xnames), len(nodes))
@@ -96,7 +96,7 @@ func WLM(tb TB, w crus.WLM, s Site) {
 		})
 		requireNoError(tb, what, err)
 	}
-	free := func(n crus.Node) bool { return n.TakesJobs() && n.Idle && n.Reason == "" && !n.Booted.IsZero() }
+	free := func(n crus.Node) bool { return n.AcceptsJobs() && n.Idle && n.Reason == "" && !n.Booted.IsZero() }
 	a, b := s.Nodes[0], s.Nodes[1]
 	both, turned := []string{a, b}, []string{b, a}
 	soon("at first", both, free)
@@ -168,7 +168,7 @@ func Boot(tb TB, b crus.Boot, s Site) {
 	if got := states(id); slices.Contains(got[:2], crus.BootNone) {
 		tb.Errorf("right after the start: want the request to be known, got %q", got)
 	}
-	requireNoError(tb, "the reboot", lifecycle.Wait(ctx, "the reboot", s.Poll, s.Timeout, func(context.Context) (bool, string, error) {
+	requireNoError(tb, "the reboot", lifecycle.Wait(ctx, "the reboot", s.PollInterval, s.Timeout, func(context.Context) (bool, string, error) {
 		return !slices.Contains(states(id), crus.BootRunning), "running", nil
 	}))
 	want("after the reboot", id, crus.BootDone, crus.BootDone, crus.BootNone)

@@ -45,7 +45,7 @@ func TestConformance(t *testing.T) {
 		w, _ := newTestCluster(t, 4)
 		require.NoError(t, w.Slurm().Drain(t.Context(), w.Compute().Nodes(), "test"))
 		b := direct.New(newTestConfig(w))
-		crustest.Boot(t, b, crustest.Site{Nodes: w.Compute().Nodes(), Template: "cos", Poll: time.Second, Timeout: time.Hour})
+		crustest.Boot(t, b, crustest.Site{Nodes: w.Compute().Nodes(), Template: "cos", PollInterval: time.Second, Timeout: time.Hour})
 		require.Zero(t, w.Compute().BootCount(w.Compute().Nodes()[2]), "it was not selected")
 		require.ErrorIs(t, b.Check(t.Context(), "half", nil), lifecycle.Invalid)
 	})

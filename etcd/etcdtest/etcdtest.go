@@ -210,7 +210,7 @@ func (s suite) waitMemberDown(down etcd.Member) {
 	s.Helper()
 	s.waitForMembers("only "+down.String()+" to be down", func(members []etcd.Member) bool {
 		for _, m := range members {
-			if m.Healthy == (m.ID == down.ID) || m.Healthy != (m.Why == "") {
+			if m.Healthy == (m.ID == down.ID) || m.Healthy != (m.Reason == "") {
 				return false
 			}
 		}

@@ -47,7 +47,7 @@ func TestMembersThatAnswerAndAreNotHealthy(t *testing.T) {
 			require.NoError(t, err)
 			require.True(t, members[1].Healthy)
 			require.False(t, members[2].Healthy)
-			require.Contains(t, members[2].Why, row.want)
+			require.Contains(t, members[2].Reason, row.want)
 			require.ErrorContains(t, etcd.CheckCanLeave(members, members[0]), "ncn-m003")
 		})
 	}

@@ -20,8 +20,8 @@ func (c *Client) Members(ctx context.Context) ([]etcd.Member, error) {
 	members := make([]etcd.Member, len(v.members))
 	for i, m := range v.members {
 		members[i] = convertMember(m)
-		members[i].Why = v.unhealthyReason(m)
-		members[i].Healthy = members[i].Why == ""
+		members[i].Reason = v.unhealthyReason(m)
+		members[i].Healthy = members[i].Reason == ""
 	}
 	return members, nil
 }

@@ -96,10 +96,10 @@ func TestPowerConformance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := fakes.New(fakes.Layout{Workers: 1})
 		powertest.Run(t, powertest.Harness{
-			Controller: cluster.Power(), // replace it with your controller
-			BMC:        power.BMC{Host: cluster.Machine("ncn-w001").BMC()},
-			Wait:       time.Minute,
-			Poll:       time.Second,
+			Controller:   cluster.Power(), // replace it with your controller
+			BMC:          power.BMC{Host: cluster.Machine("ncn-w001").BMC()},
+			Timeout:      time.Minute,
+			PollInterval: time.Second,
 		})
 	})
 }

@@ -27,9 +27,9 @@ type Cordon struct {
 
 // Lock is an administrator's HSM lock on a BMC to set or remove in the lab.
 type Lock struct {
-	Node string `json:"node"`
-	By   string `json:"by,omitempty"` // who and why, for those who read the lab; HSM does not know
-	Why  string `json:"why,omitempty"`
+	Node   string `json:"node"`
+	By     string `json:"by,omitempty"` // who and why, for those who read the lab; HSM does not know
+	Reason string `json:"why,omitempty"`
 }
 
 // newControlHandler returns the handler of the control endpoint; see the documentation of the package.
@@ -124,7 +124,7 @@ func (l *Lab) lockBMC(k Lock) error {
 	if l.cluster.Machine(k.Node) == nil {
 		return lifecycle.Invalid.Errorf("%q is no node of this lab", k.Node)
 	}
-	l.cluster.LockBMC(k.Node, k.By, k.Why)
+	l.cluster.LockBMC(k.Node, k.By, k.Reason)
 	return nil
 }
 

@@ -28,7 +28,7 @@ func TestRebuildOverRedfish(t *testing.T) {
 	require.NoError(t, s.Close())
 	require.NoError(t, l.Close())
 
-	events, err := lab.ReadWire(l.WireFile())
+	events, err := lab.ReadEvents(l.EventsFile())
 	require.NoError(t, err)
 	var resets, boots []string
 	for _, e := range events {

@@ -107,7 +107,7 @@ func (l *Lab) readNodeState(n lifecycle.Node) Node {
 		line = strings.TrimSuffix(line, "\n")
 		_, _ = fmt.Sscanf(line, "power %s up %t finished %t", &is.Power, &is.Up, &is.Finished)
 		if params, ok := strings.CutPrefix(line, "params "); ok {
-			is.Armed = bss.Armed(bss.Entry{Params: params})
+			is.Armed = bss.IsArmed(bss.Entry{Params: params})
 		}
 	}
 	return is

@@ -40,7 +40,7 @@
 // locked in HSM. Kubernetes Secrets have the client secret, etcd's certificates and the keys of the
 // bucket config-data, whose objects are the files in backups/. Vault and SCSD have the passwords of
 // the BMCs. The directory master/ has the files that a program finds on a master. site.yaml is the
-// file of "ncnctl init csm" after [Lab.Redirect], and does not use credentials.json.
+// file of "ncnctl init csm" after [Lab.RewriteSiteFile], and does not use credentials.json.
 //
 // # The control endpoint
 //

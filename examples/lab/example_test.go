@@ -66,7 +66,7 @@ func Example_drain() {
 		log.Fatal(err)
 	}
 	fmt.Println("refused:", len(p.RefusedPods()), "blocked:", len(p.BlockedPods()))
-	s.NCN.Observe = func(e lifecycle.Event) {
+	s.NCN.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
 			log.Println(e.Detail) // "ncn-w001 to be empty: 1 of 3 pods are gone, …"
 		}
@@ -81,8 +81,8 @@ func Example_drain() {
 	// uncordon: <nil>
 }
 
-// ReadWire tells what a program did.
-func ExampleReadWire() {
+// ReadEvents tells what a program did.
+func ExampleReadEvents() {
 	dir, err := os.MkdirTemp("", "lab")
 	if err != nil {
 		log.Fatal(err)
@@ -95,12 +95,12 @@ func ExampleReadWire() {
 	if err := l.Close(); err != nil {
 		log.Fatal(err)
 	}
-	events, err := lab.ReadWire(l.WireFile())
+	events, err := lab.ReadEvents(l.EventsFile())
 	if err != nil {
 		log.Fatal(err)
 	}
 	for _, e := range events {
-		fmt.Println(e.Source, e.Node, e.What, e.World.Generation)
+		fmt.Println(e.Source, e.Node, e.What, e.Machine.Generation)
 	}
 	// Output:
 	// world ncn-w001 boot 1

@@ -27,7 +27,7 @@ func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 
 // recordKubeRequest records a request to the Kubernetes API. kube leaves out lists and discovery, which are so many that nobody would find
 // the other requests.
-func (r *wireRecorder) recordKubeRequest(e fakekube.Event) {
+func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 	if e.Verb == "list" || e.Verb == "" {
 		return
 	}
@@ -40,7 +40,7 @@ func (r *wireRecorder) recordKubeRequest(e fakekube.Event) {
 
 // nodeOf returns the node that a request names, or the node of the pod that a request evicted or deleted. nodeOf returns ""
 // when the node is not known.
-func (r *wireRecorder) nodeOf(e fakekube.Event) string {
+func (r *eventRecorder) nodeOf(e fakekube.Event) string {
 	path, _, _ := strings.Cut(e.Path, "?")
 	words := strings.Split(strings.TrimPrefix(path, "/api/v1/"), "/")
 	switch {

@@ -58,7 +58,7 @@ type Lab struct {
 	dir     string // absolute
 	cluster *fakes.Cluster
 	nodes   []lifecycle.Node
-	wire    *wireRecorder
+	wire    *eventRecorder
 	journal *labJournal
 	access  accessInfo
 
@@ -105,7 +105,7 @@ func (l *Lab) start(ctx context.Context) error {
 	}
 	l.journal = openJournal(ctx, filepath.Join(l.dir, journalDir))
 	l.cluster.WatchStores(l.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}))
-	if l.wire, err = newWireRecorder(filepath.Join(l.dir, wireFile), l.cluster, l.cfg.Log); err != nil {
+	if l.wire, err = newEventRecorder(filepath.Join(l.dir, wireFile), l.cluster, l.cfg.Log); err != nil {
 		return err
 	}
 	l.closers = append(l.closers, l.wire.close, func() error { l.handlers.Wait(); l.work.Wait(); return nil })
@@ -155,9 +155,9 @@ func (l *Lab) SiteFile() string { return filepath.Join(l.dir, siteFile) }
 // ServerFile returns the path of the configuration with which examples/server serves the lab.
 func (l *Lab) ServerFile() string { return filepath.Join(l.dir, serverFile) }
 
-// WireFile returns the path of wire.jsonl, the record of all requests and of all changes of machines. [ReadWire] reads this
+// EventsFile returns the path of wire.jsonl, the record of all requests and of all changes of machines. [ReadEvents] reads this
 // file.
-func (l *Lab) WireFile() string { return filepath.Join(l.dir, wireFile) }
+func (l *Lab) EventsFile() string { return filepath.Join(l.dir, wireFile) }
 
 // Cluster returns the fake cluster behind the lab, for tests in the same process.
 func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }

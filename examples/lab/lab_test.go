@@ -162,7 +162,7 @@ func testRebuild(t *testing.T, cfg lab.Config, nodes int) {
 
 	require.NoError(t, s.Close())
 	require.NoError(t, l.Close())
-	events, err := lab.ReadWire(l.WireFile())
+	events, err := lab.ReadEvents(l.EventsFile())
 	require.NoError(t, err)
 	w := wireLog{events, node}
 	w.checkOrder(t)
@@ -332,7 +332,7 @@ func (w wireLog) checkBSS(t *testing.T) {
 		var p bss.Entry
 		require.NoError(t, json.Unmarshal(e.HTTP.Body, &p))
 		require.Equal(t, []string{w.node.XName}, p.Hosts)
-		armed = append(armed, bss.Armed(p))
+		armed = append(armed, bss.IsArmed(p))
 		next := w.findEvent(t, i+1, func(e lab.Event) bool { return e.Source == lab.HTTP && e.Node == w.node.Name })
 		require.Equal(t, http.MethodGet, w.events[next].HTTP.Method, "each write is read back")
 		require.Equal(t, http.StatusOK, w.events[next].HTTP.Status)
@@ -352,7 +352,7 @@ func (w wireLog) checkWorld(t *testing.T, before, after lab.Node) {
 	var seen []sight
 	for _, e := range w.events {
 		if e.Source == lab.World && e.Node == w.node.Name {
-			one := sight{e.What, e.World.BootID, e.World.Generation}
+			one := sight{e.What, e.Machine.BootID, e.Machine.Generation}
 			if e.What == lab.Installed {
 				one.boot = "" // who looks late sees it booted already
 			}
@@ -437,7 +437,7 @@ func checkSecrets(t *testing.T, l *lab.Lab) {
 	records, err := filepath.Glob(filepath.Join(dir, "journal", "runs", "*.jsonl"))
 	require.NoError(t, err)
 	require.NotEmpty(t, records)
-	for _, path := range append(records, l.WireFile(), l.SiteFile()) {
+	for _, path := range append(records, l.EventsFile(), l.SiteFile()) {
 		text, err := os.ReadFile(path)
 		require.NoError(t, err)
 		for name, cred := range logins {
@@ -791,7 +791,7 @@ func FuzzReadWire(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text []byte) {
 		path := filepath.Join(t.TempDir(), "wire.jsonl")
 		require.NoError(t, os.WriteFile(path, text, 0o600))
-		events, err := lab.ReadWire(path)
+		events, err := lab.ReadEvents(path)
 		if err != nil {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.Nil(t, events)

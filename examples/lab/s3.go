@@ -162,7 +162,7 @@ func isSignedBy(r *http.Request, keys credential) bool {
 }
 
 // recordS3Requests records the requests to next, each before the client has its answer.
-func (r *wireRecorder) recordS3Requests(next http.Handler) http.Handler {
+func (r *eventRecorder) recordS3Requests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
 		answer := httptest.NewRecorder()
 		next.ServeHTTP(answer, req)

@@ -130,13 +130,13 @@ func (l *Lab) writeMasterFiles(knownHosts []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return l.Redirect(text)
+	return l.RewriteSiteFile(text)
 }
 
-// Redirect returns a site file for a real CSM site with the addresses of the lab, which needs
-// [Config.Stock]. Redirect replaces the hosts in URLs, sets the nodes' addresses, moves absolute paths
+// RewriteSiteFile returns a site file for a real CSM site with the addresses of the lab, which needs
+// [Config.Stock]. RewriteSiteFile replaces the hosts in URLs, sets the nodes' addresses, moves absolute paths
 // below master/, and adapts poll and settle to the lab's speed. All other keys stay; comments do not.
-func (l *Lab) Redirect(siteFile []byte) ([]byte, error) {
+func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	var f site.File
 	if err := yaml.UnmarshalStrict(siteFile, &f); err != nil {
 		return nil, lifecycle.Invalid.Errorf("the site file: %w", err)

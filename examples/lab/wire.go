@@ -64,7 +64,7 @@ type Event struct {
 	HTTP    *HTTPDetail    `json:"http,omitempty"` // also of Kubernetes and S3
 	IPMI    *IPMIDetail    `json:"ipmi,omitempty"`
 	Redfish *RedfishDetail `json:"redfish,omitempty"`
-	World   *WorldDetail   `json:"world,omitempty"`
+	Machine *MachineDetail `json:"world,omitempty"`
 	Cluster *ClusterDetail `json:"cluster,omitempty"`
 }
 
@@ -130,16 +130,16 @@ type RedfishDetail struct {
 	Lost   bool   `json:"lost,omitempty"` // no answer was sent
 }
 
-// WorldDetail is the state of a machine after a change.
-type WorldDetail struct {
+// MachineDetail is the state of a machine after a change.
+type MachineDetail struct {
 	Generation int    `json:"generation"` // 1 is how the lab begins; grows with each installation
 	BootID     string `json:"bootID"`     // of the last boot
 	Image      string `json:"image"`      // metal.server of the last boot
 }
 
-// ReadWire returns the events in a wire.jsonl, oldest first. ReadWire leaves out a last line that is not complete yet. Errors
+// ReadEvents returns the events in a wire.jsonl, oldest first. ReadEvents leaves out a last line that is not complete yet. Errors
 // are those of os.ReadFile, and of kind Invalid when a line is no event.
-func ReadWire(path string) ([]Event, error) {
+func ReadEvents(path string) ([]Event, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -151,15 +151,15 @@ func ReadWire(path string) ([]Event, error) {
 		}
 		var e Event
 		if err := json.Unmarshal(line, &e); err != nil {
-			return nil, lifecycle.OpErrorf(lifecycle.Invalid, "lab.ReadWire", "line %d of %s is no event: %w", len(events)+1, path, err)
+			return nil, lifecycle.OpErrorf(lifecycle.Invalid, "lab.ReadEvents", "line %d of %s is no event: %w", len(events)+1, path, err)
 		}
 		events = append(events, e)
 	}
 	return events, nil
 }
 
-// wireRecorder writes wire.jsonl. A recorder is safe for concurrent use.
-type wireRecorder struct {
+// eventRecorder writes wire.jsonl. A recorder is safe for concurrent use.
+type eventRecorder struct {
 	cluster *fakes.Cluster
 	xnames  map[string]string // xname -> node
 	log     *slog.Logger
@@ -180,19 +180,19 @@ type machineState struct {
 	generation int
 }
 
-func newWireRecorder(path string, world *fakes.Cluster, log *slog.Logger) (*wireRecorder, error) {
+func newEventRecorder(path string, world *fakes.Cluster, log *slog.Logger) (*eventRecorder, error) {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, wrapWriteError(err)
 	}
-	r := &wireRecorder{cluster: world, xnames: map[string]string{}, log: log, file: file, seen: map[string]machineState{}}
+	r := &eventRecorder{cluster: world, xnames: map[string]string{}, log: log, file: file, seen: map[string]machineState{}}
 	for _, m := range world.Machines() {
 		r.xnames[m.XName()] = m.Name()
 	}
 	return r, nil
 }
 
-func (r *wireRecorder) close() error {
+func (r *eventRecorder) close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	err := errors.Join(r.err, r.file.Close())
@@ -201,7 +201,7 @@ func (r *wireRecorder) close() error {
 }
 
 // recordEvent writes an event to wire.jsonl, after the changes of machines up to now.
-func (r *wireRecorder) recordEvent(e Event) {
+func (r *eventRecorder) recordEvent(e Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.recordStateChangesLocked()
@@ -209,13 +209,13 @@ func (r *wireRecorder) recordEvent(e Event) {
 }
 
 // recordStateChanges writes the changes of machines since the last look to wire.jsonl.
-func (r *wireRecorder) recordStateChanges() {
+func (r *eventRecorder) recordStateChanges() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.recordStateChangesLocked()
 }
 
-func (r *wireRecorder) recordStateChangesLocked() {
+func (r *eventRecorder) recordStateChangesLocked() {
 	var now ClusterDetail
 	now.Masters, now.Storage = r.cluster.FailureTolerance()
 	if r.first == nil {
@@ -232,8 +232,8 @@ func (r *wireRecorder) recordStateChangesLocked() {
 			continue
 		}
 		r.seen[m.Name()] = is
-		detail := &WorldDetail{Generation: is.generation, BootID: is.boot, Image: readBootedImage(m)}
-		tell := func(what string) { r.writeEvent(Event{Source: World, Node: m.Name(), What: what, World: detail}) }
+		detail := &MachineDetail{Generation: is.generation, BootID: is.boot, Image: readBootedImage(m)}
+		tell := func(what string) { r.writeEvent(Event{Source: World, Node: m.Name(), What: what, Machine: detail}) }
 		if was.up && (!is.up || is.boot != was.boot) {
 			tell(Down)
 		}
@@ -248,7 +248,7 @@ func (r *wireRecorder) recordStateChangesLocked() {
 
 // checkQuorumLoss returns a breach for etcd if etcd has failed since the lab started, and a breach for Ceph if Ceph has. A cluster that
 // could not do without one node in the beginning causes no breach.
-func (r *wireRecorder) checkQuorumLoss() (breaches []fakes.Violation) {
+func (r *eventRecorder) checkQuorumLoss() (breaches []fakes.Violation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.first != nil && r.first.Masters > 0 && r.least.Masters < 0 {
@@ -272,7 +272,7 @@ func readBootedImage(m *fakes.Machine) string {
 	return image
 }
 
-func (r *wireRecorder) writeEvent(e Event) {
+func (r *eventRecorder) writeEvent(e Event) {
 	if r.file == nil {
 		return
 	}
@@ -292,7 +292,7 @@ func (r *wireRecorder) writeEvent(e Event) {
 	r.log.Log(context.Background(), level, e.What, "face", string(e.Source), "node", e.Node, "event", json.RawMessage(line))
 }
 
-func (r *wireRecorder) recordSSHEvent(e fakessh.Event) {
+func (r *eventRecorder) recordSSHEvent(e fakessh.Event) {
 	d := &SSHDetail{Remote: e.Remote, User: e.User, Key: e.Key, Accepted: e.Accepted, SHA256: e.Sum, FirstLine: e.FirstLine, Command: e.Name}
 	if e.Type == fakessh.Exit {
 		d.Exit = &Exit{Status: e.Status, In: e.In, Out: e.Out, Err: e.Err}
@@ -300,20 +300,20 @@ func (r *wireRecorder) recordSSHEvent(e fakessh.Event) {
 	r.recordEvent(Event{Source: SSH, Node: e.Node, What: string(e.Type), SSH: d})
 }
 
-func (r *wireRecorder) recordIPMIEvent(node string, e fakebmc.Event) {
+func (r *eventRecorder) recordIPMIEvent(node string, e fakebmc.Event) {
 	r.recordEvent(Event{Source: IPMI, Node: node, What: string(e.Type), IPMI: &IPMIDetail{
 		BMC: e.BMC.Name, User: e.User, Suite: e.Suite, Action: string(e.Action), Param: e.Param, Data: hex.EncodeToString(e.Data),
 		Code: int(e.Code), Lost: e.Lost,
 	}})
 }
 
-func (r *wireRecorder) recordRedfishRequest(node string, e fakebmc.RedfishEvent) {
+func (r *eventRecorder) recordRedfishRequest(node string, e fakebmc.RedfishEvent) {
 	r.recordEvent(Event{Source: Redfish, Node: node, What: "request", Redfish: &RedfishDetail{
 		BMC: e.BMC.Name, User: e.User, Method: e.Method, Path: e.Path, Reset: e.Reset, Boot: e.Boot, Status: e.Status, Lost: e.Lost,
 	}})
 }
 
-func (r *wireRecorder) recordHTTPRequest(e fakehttp.Event) {
+func (r *eventRecorder) recordHTTPRequest(e fakehttp.Event) {
 	d := &HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
 	u, err := url.ParseRequestURI(e.Path)
 	if err != nil {
@@ -349,7 +349,7 @@ func parseSingleHost(body json.RawMessage) string {
 }
 
 // knownNodeName returns name if a node has this name, and "" otherwise.
-func (r *wireRecorder) knownNodeName(name string) string {
+func (r *eventRecorder) knownNodeName(name string) string {
 	if r.cluster.Machine(name) == nil {
 		return ""
 	}

@@ -156,7 +156,7 @@ func (a *app) addNodeAdvice(ctx context.Context, s job.Status, f *commandError) 
 	states, _ := a.site.NCN.NodeStates(ctx, hosts[:min(len(hosts), maxAdvised)]...) // advice is optional
 	for _, n := range states {
 		for _, p := range n.Problems {
-			f.hints = append(f.hints, n.Node+": "+p.What)
+			f.hints = append(f.hints, n.Node+": "+p.Description)
 		}
 		if !spec.Op.Rebuilds() {
 			f.next = append(f.next, a.listRepairCommands(n)...)

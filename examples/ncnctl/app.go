@@ -148,7 +148,7 @@ func (a *app) openSite() (*site.Site, error) {
 	s.NCN.Actor = a.Actor
 	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
 	s.OnOverride = func(o power.Override) {
-		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC, sanitizeLine(o.Objection), o.Reason)
+		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC, sanitizeLine(o.Refusal), o.Reason)
 		if _, isRepeated := reported.LoadOrStore(line, true); !isRepeated {
 			a.printStatus("%s", line)
 		}

@@ -316,7 +316,7 @@ func (*bootHashCmd) Run(a *app) error {
 	if line == "" {
 		return withAdvice("bootsrv hash", lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
 	}
-	hash, err := passhash.Make(lifecycle.NewSecret(strings.TrimRight(line, "\r\n")))
+	hash, err := passhash.Hash(lifecycle.NewSecret(strings.TrimRight(line, "\r\n")))
 	if err == nil {
 		fmt.Fprintln(a.stdout, hash.Reveal())
 	}

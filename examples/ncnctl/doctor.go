@@ -277,7 +277,7 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 			if _, err := s.NCN.Power.State(ctx, bmcOf(n)); err != nil {
 				return err
 			}
-			return power.Permitted(ctx, s.NCN.Power, bmcOf(n))
+			return power.CheckPermitted(ctx, s.NCN.Power, bmcOf(n))
 		})
 		add(n.BMC != "" && c.Ciphers, "ciphers", "", func(ctx context.Context) error {
 			suites, err := ipmi.Probe(ctx, n.BMC) // sends no password

@@ -115,7 +115,7 @@ func (a *app) printPrediction(p *kube.Prediction) {
 		pods = append(pods, formatPod(f))
 		for _, b := range f.Budgets {
 			name, allowed := f.Pod.Namespace+"/"+b.Name, strconv.Itoa(b.Allowed)
-			if b.Never {
+			if b.NeverAllows {
 				allowed = "never"
 			}
 			if !slices.ContainsFunc(budgets, func(row []string) bool { return row[0] == name }) {

@@ -17,14 +17,14 @@ func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
 	printLine(w, "%s: %s", spec.Op, spec.Op.Summary())
 	for _, n := range f.Nodes {
 		printLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
-		printField(w, "  Runs", n.Runs)
-		printField(w, "  Boots", n.Boots)
+		printField(w, "  Runs", n.RunningImage)
+		printField(w, "  Boots", n.NextImage)
 		if n.UpToDate {
 			printLine(w, "  Runs that image already, and is only validated.")
 		}
 		printDisks(w, "Erased at once, with all data", n.Erases)
 		printDisks(w, "Erased by the node itself at its next boot", n.ErasesAtBoot)
-		printDisks(w, "Kept", n.Keeps)
+		printDisks(w, "Kept", n.KeptDisks)
 		if len(n.OSDs) > 0 {
 			printLine(w, "  Destroyed: the OSDs %v", n.OSDs)
 		}
@@ -86,7 +86,7 @@ func printStuckPods(ctx context.Context, w io.Writer, s *ncn.Site, spec ncn.Spec
 			continue // the dry run of the drain has the error
 		}
 		for _, pod := range prediction.BlockedPods() {
-			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.Never }) {
+			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.NeverAllows }) {
 				printLine(w, "WARNING: the drain of %s could never evict %s: %s", n.Node, pod.Pod, pod.Reason)
 			}
 		}

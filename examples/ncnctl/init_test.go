@@ -29,7 +29,7 @@ func initStockLab(t *testing.T, cfg lab.Config) *lab.Lab {
 	requireExit(t, l, exitOK, "init", "--cluster", "eniac")
 	text, err := os.ReadFile(l.SiteFile())
 	require.NoError(t, err)
-	text, err = l.Redirect(text)
+	text, err = l.RewriteSiteFile(text)
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
 	return l
@@ -122,7 +122,7 @@ func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 	require.NoError(t, l.SetSecret("default", "ncn-m001-bmc", data))
 	text, err := site.Template("csm", "eniac")
 	require.NoError(t, err)
-	text, err = l.Redirect(regexp.MustCompile(`(?m)^  ( *)#(\w.*\(m001\))$`).ReplaceAll(text, []byte("  $1$2")))
+	text, err = l.RewriteSiteFile(regexp.MustCompile(`(?m)^  ( *)#(\w.*\(m001\))$`).ReplaceAll(text, []byte("  $1$2")))
 	require.NoError(t, err)
 	require.NoError(t, os.WriteFile(l.SiteFile(), text, 0o600))
 	requireExit(t, l, exitOK, "rebuild", "ncn-m001", "--dry-run")

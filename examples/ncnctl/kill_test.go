@@ -97,7 +97,7 @@ func (r *killFixture) countRecords() int {
 	return n
 }
 
-func (r *killFixture) countEvents() int { return countLines(r.lab.WireFile()) }
+func (r *killFixture) countEvents() int { return countLines(r.lab.EventsFile()) }
 
 func countLines(file string) int {
 	text, _ := os.ReadFile(file)
@@ -287,7 +287,7 @@ func (r *killFixture) checkOneErase() {
 	}
 	require.Len(r, boots, 1, "it was erased on more than one boot")
 
-	events, err := lab.ReadWire(r.lab.WireFile())
+	events, err := lab.ReadEvents(r.lab.EventsFile())
 	require.NoError(r, err)
 	installed := 0
 	for _, e := range events {

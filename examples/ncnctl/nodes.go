@@ -53,7 +53,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 		}
 		views = append(views, nodeView{n, jobOf[n.Node]})
 		rows = append(rows, []string{
-			n.Node, string(n.Role), n.XName, string(n.Power), n.Runs, n.Kubernetes, jobOf[n.Node], describeProblems(n),
+			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, n.Kubernetes, jobOf[n.Node], describeProblems(n),
 		})
 	}
 	return a.printResult(map[string]any{"cluster": s.File.Cluster, "nodes": views}, func() { a.printTable(rows) })
@@ -62,11 +62,11 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 // describeProblems returns what is unusual about a node. "show HOST" has the details.
 func describeProblems(n ncn.NodeState) string {
 	var notes []string
-	if n.Boots != "" && n.Boots != n.Runs {
-		notes = append(notes, "boots "+n.Boots+" next")
+	if n.NextImage != "" && n.NextImage != n.RunningImage {
+		notes = append(notes, "boots "+n.NextImage+" next")
 	}
 	for _, p := range n.Problems {
-		notes = append(notes, p.What)
+		notes = append(notes, p.Description)
 	}
 	for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
 		notes = append(notes, "no answer: "+source)
@@ -77,12 +77,12 @@ func describeProblems(n ncn.NodeState) string {
 func (a *app) printNode(n ncn.NodeState) {
 	printLine(a.stdout, "Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
 	printField(a.stdout, "Power", string(n.Power))
-	printField(a.stdout, "Runs", n.Runs)
-	printField(a.stdout, "Boots next", n.Boots)
+	printField(a.stdout, "Runs", n.RunningImage)
+	printField(a.stdout, "Boots next", n.NextImage)
 	printField(a.stdout, "Kubernetes", n.Kubernetes)
 	printField(a.stdout, "Cordoned by", n.CordonedBy)
 	for _, p := range n.Problems {
-		printField(a.stdout, "Problem", p.What)
+		printField(a.stdout, "Problem", p.Description)
 	}
 	for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
 		printLine(a.stdout, "No answer: %s: %s", source, n.Errors[source])

@@ -213,7 +213,7 @@ func readEffects(t *testing.T, l *lab.Lab, s *site.Site, before []lab.Node) effe
 		backups, err := backup.List(t.Context(), s.NCN.Backups, n.Name)
 		require.NoError(t, err)
 		e.Nodes[n.Name] = fmt.Sprintf("installation %d, rebooted %t, %s, %s, armed %t, %s, %d backups", n.Generation,
-			n.BootID != before[i].BootID, states[0].Runs, n.Power, n.Armed, states[0].Kubernetes, len(backups))
+			n.BootID != before[i].BootID, states[0].RunningImage, n.Power, n.Armed, states[0].Kubernetes, len(backups))
 	}
 	return e
 }

@@ -89,10 +89,10 @@ func (a *app) listRecoveryCommands(ctx context.Context, spec ncn.Spec, host job.
 		args = append(args, "--waive", check+"="+own.Waive[check])
 	}
 	if host.State != job.HostRefused {
-		if spec.Image == nil || !strings.Contains(n.Boots, spec.Image.Version) {
+		if spec.Image == nil || !strings.Contains(n.NextImage, spec.Image.Version) {
 			return nil
 		}
-		if args = []string{"rollback", n.Node}; n.Runs == "" {
+		if args = []string{"rollback", n.Node}; n.RunningImage == "" {
 			args = append(args, "--unreachable")
 		}
 		return []string{a.formatCommand(args...) + "   # or return to the earlier image"}

@@ -77,7 +77,7 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 	logs := slog.New(slog.NewJSONHandler(os.Stderr, nil))
 	place.OnOverride = func(o power.Override) {
 		logs.Info("bmcs.locks permits a command", "bmc", o.BMC.String(), "command", o.Write,
-			"objection", o.Objection, "reason", o.Reason)
+			"objection", o.Refusal, "reason", o.Reason)
 	}
 	tell := lifecycle.WithObserver(func(e lifecycle.Event) {
 		if e.Step == "" { // clients see the steps

@@ -24,13 +24,13 @@ type S3 struct {
 // Archive says what a backup has besides the files of the node's role. Paths are those of the node.
 type Archive struct {
 	Paths      map[lifecycle.Role][]string `json:"paths,omitempty"`      // see ncn.Site.BackupPaths
-	Require    []string                    `json:"require,omitempty"`    // see [backup.Require]
-	LinksTo    []string                    `json:"linksTo,omitempty"`    // see [backup.LinksTo]
+	Require    []string                    `json:"require,omitempty"`    // see [backup.RequirePaths]
+	LinksTo    []string                    `json:"linksTo,omitempty"`    // see [backup.AllowLinksTo]
 	AllowSetID []string                    `json:"allowSetID,omitempty"` // see [backup.AllowSetID]
 }
 
 // Retain selects the backups of a node that stay after a new one was verified. A backup stays if
-// either field selects it, and the newest good one always does: see ncn.Site.Retain.
+// either field selects it, and the newest good one always does: see ncn.Site.Retention.
 type Retain struct {
 	Last   int      `json:"last,omitempty"`  // number of the newest good backups
 	Within Duration `json:"within,omitzero"` // age, counted from the newest good backup, such as 720h
@@ -77,7 +77,7 @@ func (s *Site) addBackups(secrets lifecycle.Credentials) {
 	f, a := s.File, s.File.Archive
 	s.NCN.BackupPaths = a.Paths
 	s.NCN.BackupOptions = []backup.Option{
-		backup.Require(a.Require...), backup.LinksTo(a.LinksTo...), backup.AllowSetID(a.AllowSetID...),
+		backup.RequirePaths(a.Require...), backup.AllowLinksTo(a.LinksTo...), backup.AllowSetID(a.AllowSetID...),
 	}
 	if f.Backups != "" {
 		s.NCN.Backups = dirstore.New(dirstore.Config{Dir: f.Backups})
@@ -97,6 +97,6 @@ func (s *Site) addBackups(secrets lifecycle.Credentials) {
 		s.NCN.Backups = agecrypt.New(s.NCN.Backups, agecrypt.Config{Recipients: e.Recipients, Identities: secrets})
 	}
 	if r := f.Retain; r != nil {
-		s.NCN.Retain = &backup.RetentionPolicy{Last: r.Last, Within: r.Within.Duration}
+		s.NCN.Retention = &backup.RetentionPolicy{KeepLast: r.Last, KeepWithin: r.Within.Duration}
 	}
 }

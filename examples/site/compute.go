@@ -70,7 +70,7 @@ func (s *Site) addCompute() {
 		shell = direct.Shell{Runner: s.exec, Host: lifecycle.Node{Name: f.Slurm, Addr: f.Nodes[f.Slurm].Addr}}
 	}
 	s.Compute = crus.Session{
-		PollInterval: f.Poll.Duration, Settle: c.Settle.Duration,
+		PollInterval: f.Poll.Duration, SettleTime: c.Settle.Duration,
 		DrainTimeout: c.DrainTimeout.Duration, BootTimeout: c.BootTimeout.Duration, ReadyTimeout: c.ReadyTimeout.Duration,
 	}
 	wlm := slurm.Config{Runner: shell.Runner, Node: shell.Host}

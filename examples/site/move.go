@@ -64,7 +64,7 @@ func (s *Site) Move(ctx context.Context, node, dir string) error {
 		}
 	}
 	if problems := states[0].Problems; len(problems) > 0 {
-		return lifecycle.Precondition.Errorf("%s may lose the journal: %s; name another node", to.Name, problems[0].What)
+		return lifecycle.Precondition.Errorf("%s may lose the journal: %s; name another node", to.Name, problems[0].Description)
 	}
 	return local.Move(ctx, to.Name+":"+dir, func(ctx context.Context, began time.Time) error {
 		r, w := io.Pipe()

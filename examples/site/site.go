@@ -58,7 +58,7 @@ type File struct {
 	Inventory   Inventory       `json:"inventory,omitempty"` // instead of gateway
 	Nodes       map[string]Node `json:"nodes,omitempty"`
 	Health      string          `json:"health,omitempty"` // shell command; a node is back only when it ends with status 0 there
-	Settle      Duration        `json:"settle,omitzero"`  // see ncn.Site.Settle
+	Settle      Duration        `json:"settle,omitzero"`  // see ncn.Site.SettleTime
 	Poll        Duration        `json:"poll,omitzero"`    // polling interval of waits
 	Keep        Duration        `json:"keep,omitzero"`    // how long servers of jobs keep the records of ended runs. Default: 2160h
 	Maintenance Maintenance     `json:"maintenance,omitzero"`
@@ -271,7 +271,7 @@ func (f File) buildSite() (*Site, error) {
 		BeforeNode:    convertCommands(f.BeforeNode),
 		AfterNode:     convertCommands(f.AfterNode),
 		Timeouts:      f.Timeouts.toNCNTimeouts(),
-		Settle:        f.Settle.Duration,
+		SettleTime:    f.Settle.Duration,
 		PollInterval:  f.Poll.Duration,
 	}
 	s.addBackups(secrets)

@@ -27,7 +27,7 @@ func TestTemplatesLoad(t *testing.T) {
 		require.NotEqual(t, text, all)
 		for _, text := range [][]byte{text, all} {
 			if kind == "csm" { // this machine lacks the CA
-				text, err = l.Redirect(text)
+				text, err = l.RewriteSiteFile(text)
 				require.NoError(t, err)
 			}
 			path := filepath.Join(t.TempDir(), "site.yaml")

@@ -102,7 +102,7 @@ func (s *server) selectBootScript(v membss.NodeView, c bootRequest) (script stri
 	if c.mac != "" {
 		again = "?mac=" + c.mac
 	}
-	script, err = s.buildBootScript(c, c.data, fmt.Sprintf("chain %s%s%s&retry=%d", s.Chain, c.path, again, c.retry+1))
+	script, err = s.buildBootScript(c, c.data, fmt.Sprintf("chain %s%s%s&retry=%d", s.ChainURL, c.path, again, c.retry+1))
 	return script, true, err
 }
 
@@ -120,7 +120,7 @@ func (s *server) buildDiscoveryScript(v membss.NodeView, c bootRequest) (script 
 	case name != "":
 		again = "?name=" + name
 	}
-	chain := fmt.Sprintf("chain %s/boot/v1/bootscript%s&arch=${buildarch}&ts=%d", s.Chain, again, c.ts)
+	chain := fmt.Sprintf("chain %s/boot/v1/bootscript%s&arch=${buildarch}&ts=%d", s.ChainURL, again, c.ts)
 	if c.arch == "" {
 		return "#!ipxe\nsleep 1\n" + chain + "\n", false, nil
 	}
@@ -141,7 +141,7 @@ func (s *server) buildBootScript(c bootRequest, d membss.BootData, chain string)
 	now := time.Now().UTC()
 	params := d.CommandLine()
 	for _, add := range []struct{ key, value string }{
-		{"xname=", c.comp.ID}, {"nid=", c.comp.NID.String()}, {"bss_referral_token=", d.Token}, {"ds=", "nocloud-net;s=" + s.Advertise + "/"},
+		{"xname=", c.comp.ID}, {"nid=", c.comp.NID.String()}, {"bss_referral_token=", d.Token}, {"ds=", "nocloud-net;s=" + s.AdvertiseURL + "/"},
 	} {
 		if add.value != "" && !hasParam(params, add.key) {
 			params += " " + add.key + add.value

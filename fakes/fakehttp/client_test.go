@@ -131,7 +131,7 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 					time.Sleep(time.Minute)
 					e, err := client.Get(t.Context(), xname)
 					require.NoError(t, err)
-					require.False(t, bss.Armed(e))
+					require.False(t, bss.IsArmed(e))
 				})
 			})
 		}

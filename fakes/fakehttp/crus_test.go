@@ -37,7 +37,7 @@ func newComputeSite(tb fakes.TB) (*fakes.Cluster, crustest.Site) {
 		c.CreateGroup(label)
 	}
 	c.CreateTemplate("cos", "all")
-	return w, crustest.Site{Nodes: c.Nodes(), Group: "empty", Template: "cos", Poll: time.Second, Timeout: time.Hour}
+	return w, crustest.Site{Nodes: c.Nodes(), Group: "empty", Template: "cos", PollInterval: time.Second, Timeout: time.Hour}
 }
 
 func TestComputeConforms(t *testing.T) {

@@ -171,9 +171,9 @@ func TestRecordedExchanges(t *testing.T) {
 		count   int
 		cfg     fakehttp.Config
 	}{
-		{"A", 47, fakehttp.Config{Chain: "http://127.0.0.1:27778", Advertise: "http://127.0.0.1:27778"}},
-		{"A with S3", 7, fakehttp.Config{Chain: "http://127.0.0.1:27778", Advertise: "http://127.0.0.1:27778", S3: s3}},
-		{"D", 18, fakehttp.Config{Chain: "http://127.0.0.1:27788", Advertise: "127.0.0.1:27788", OpenCHAMI: true}},
+		{"A", 47, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778"}},
+		{"A with S3", 7, fakehttp.Config{ChainURL: "http://127.0.0.1:27778", AdvertiseURL: "http://127.0.0.1:27778", S3: s3}},
+		{"D", 18, fakehttp.Config{ChainURL: "http://127.0.0.1:27788", AdvertiseURL: "127.0.0.1:27788", OpenCHAMI: true}},
 		{"F", 10, fakehttp.Config{}},
 	} {
 		t.Run(run.section, func(t *testing.T) {

@@ -46,7 +46,7 @@ func TestGossConforms(t *testing.T) {
 					a, err := goss.Check(t.Context(), node, suite)
 					require.NoError(t, err)
 					require.Len(t, a.Tests, 4)
-					require.False(t, a.Started.Before(a.Asked))
+					require.False(t, a.Started.Before(a.Requested))
 					require.Equal(t, "Command: clock-skew: exit-status", a.Tests[0].Resource)
 					for _, test := range a.Tests {
 						if test.Failed() {
@@ -81,14 +81,14 @@ func TestGossConforms(t *testing.T) {
 				w.FailTest("ncn-w001", "disk-space")
 				a, err := goss.Check(t.Context(), node, suite)
 				require.NoError(t, err)
-				require.True(t, a.Started.Before(a.Asked), "it is from a cache")
+				require.True(t, a.Started.Before(a.Requested), "it is from a cache")
 
 				site := w.Site()
 				site.Checks = nil // the reboot's own validation would fill the cache
 				require.NoError(t, ncn.Reboot(t.Context(), site.Host("ncn-w001")))
 				a, err = goss.Check(t.Context(), node, suite)
 				require.NoError(t, err)
-				require.False(t, a.Started.Before(a.Asked), "a boot empties the cache")
+				require.False(t, a.Started.Before(a.Requested), "a boot empties the cache")
 			})
 		})
 	}
@@ -125,7 +125,7 @@ func TestValidateConforms(t *testing.T) {
 			err := ncn.Validate(t.Context(), site.Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Seconds: 70}),
 				ncn.WithReport(func(r *ncn.Report) { report = r }))
 			require.ErrorIs(t, err, lifecycle.Timeout)
-			require.Equal(t, 3, report.Suites[0].Asked)
+			require.Equal(t, 3, report.Suites[0].Requests)
 			reports = append(reports, report)
 		})
 	}

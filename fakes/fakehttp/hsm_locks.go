@@ -133,7 +133,7 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 		case k.Key == "":
 			writeProblem(w, http.StatusBadRequest, "Deputy Key required for operation")
 			return
-		case l.Ours:
+		case l.OwnReservation:
 			answer.Success = append(answer.Success, success{k.ID, k.Key, formatRFC3339(l.Since), formatRFC3339(l.Until)})
 		default:
 			answer.Failure = append(answer.Failure, failure{k.ID, "NotFound"})

@@ -74,7 +74,7 @@ func TestLocksConform(t *testing.T) {
 				sees(power.Lock{Locked: true}, key)
 				w.UnlockBMC("x3000c0s2b0n0")
 				ours := reserved
-				ours.Locked, ours.Ours = false, true
+				ours.Locked, ours.OwnReservation = false, true
 				sees(ours, key)
 				w.LockBMC("ncn-w001", "alice", "")
 				sees(ours, key)
@@ -83,7 +83,7 @@ func TestLocksConform(t *testing.T) {
 				w.UnlockBMC("ncn-w001")
 
 				key = w.ReserveBMC("ncn-w001", "us", "", 0)
-				sees(power.Lock{Reserved: true, Ours: true, Since: time.Now()}, key)
+				sees(power.Lock{Reserved: true, OwnReservation: true, Since: time.Now()}, key)
 				w.ReleaseBMC("ncn-w001")
 				sees(power.Lock{}, key)
 				key = w.ReserveBMC("ncn-w001", "us", "", 0)
@@ -114,7 +114,7 @@ func TestCredentialsConform(t *testing.T) {
 			return csm.NewSCSD(csm.Config{Gateway: "http://gw.test", HTTP: newInProcessClient(fakehttp.Config{Cluster: w})})
 		},
 		"Vault": func(w *fakes.Cluster) lifecycle.Credentials {
-			hc := newInProcessClient(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: jwt, TokenLife: 2 * time.Minute})
+			hc := newInProcessClient(fakehttp.Config{Cluster: w, VaultRole: "ncn", VaultJWT: jwt, TokenTTL: 2 * time.Minute})
 			return csm.NewVault(csm.VaultConfig{URL: "http://vault.test", HTTP: hc,
 				Tokens: csm.NewVaultLogin(csm.VaultLoginConfig{URL: "http://vault.test", HTTP: hc, Role: "ncn", JWT: tokenSource{jwt}})})
 		},

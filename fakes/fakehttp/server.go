@@ -31,10 +31,10 @@ type Config struct {
 	Version string
 	// S3 has BSS's access to the object store. Without S3, boot scripts for s3:// images are refused.
 	S3 *S3
-	// Chain is the base URL in boot scripts, before /boot/v1; empty means https://api-gw-service-nmn.local/apis/bss.
-	Chain string
-	// Advertise is the cloud-init address in boot scripts; empty means http://10.92.100.81:8888.
-	Advertise string
+	// ChainURL is the base URL in boot scripts, before /boot/v1; empty means https://api-gw-service-nmn.local/apis/bss.
+	ChainURL string
+	// AdvertiseURL is the cloud-init address in boot scripts; empty means http://10.92.100.81:8888.
+	AdvertiseURL string
 	// BeforeStore is called in every PATCH and phone-home request between its read and its write, without any lock held, so that a test can cause a lost update. Nil yields the processor. BeforeStore must be safe for concurrent use.
 	BeforeStore func()
 
@@ -45,8 +45,8 @@ type Config struct {
 	// no token is issued.
 	ClientID     string
 	ClientSecret lifecycle.Secret
-	// TokenLife is the lifetime of a token; 0 means 5 minutes.
-	TokenLife time.Duration
+	// TokenTTL is the lifetime of a token; 0 means 5 minutes.
+	TokenTTL time.Duration
 	// RequireToken refuses requests under /apis/ without a valid token.
 	RequireToken bool
 
@@ -77,10 +77,10 @@ type Event struct {
 
 // New returns a handler that serves cfg. New does no I/O, and the handler is safe for concurrent use. Without a Cluster, or with malformed SLS data, requests get the status 500 with the reason.
 func New(cfg Config) http.Handler {
-	cfg.Chain = cmp.Or(cfg.Chain, "https://api-gw-service-nmn.local/apis/bss")
-	cfg.Advertise = cmp.Or(cfg.Advertise, "http://10.92.100.81:8888")
+	cfg.ChainURL = cmp.Or(cfg.ChainURL, "https://api-gw-service-nmn.local/apis/bss")
+	cfg.AdvertiseURL = cmp.Or(cfg.AdvertiseURL, "http://10.92.100.81:8888")
 	cfg.ClientID = cmp.Or(cfg.ClientID, "admin-client")
-	cfg.TokenLife = cmp.Or(cfg.TokenLife, 5*time.Minute)
+	cfg.TokenTTL = cmp.Or(cfg.TokenTTL, 5*time.Minute)
 	if cfg.Cluster == nil {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			writeProblem(w, http.StatusInternalServerError, "fakehttp.Config has no Cluster")

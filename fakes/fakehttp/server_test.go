@@ -94,7 +94,7 @@ func TestLostUpdates(t *testing.T) {
 func TestTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := fakehttp.New(fakehttp.Config{
-			Cluster: fakes.New(fakes.Layout{Workers: 1}), ClientSecret: lifecycle.NewSecret("s3cr3t"), TokenLife: time.Minute, RequireToken: true,
+			Cluster: fakes.New(fakes.Layout{Workers: 1}), ClientSecret: lifecycle.NewSecret("s3cr3t"), TokenTTL: time.Minute, RequireToken: true,
 		})
 		form := func(kv ...string) (int, map[string]any) {
 			values := url.Values{}
@@ -311,7 +311,7 @@ func TestBadConfig(t *testing.T) {
 func TestDisabledEndpoint(t *testing.T) {
 	c := fakes.New(fakes.Layout{})
 	require.NoError(t, c.LoadHSM(strings.NewReader(`{"Components":[{"ID":"x3000c0s7b0n0","Type":"Node","State":"Ready","NID":100004}]}`)))
-	h := fakehttp.New(fakehttp.Config{Cluster: c, Bare: true, Chain: "http://127.0.0.1:27778"})
+	h := fakehttp.New(fakehttp.Config{Cluster: c, Bare: true, ChainURL: "http://127.0.0.1:27778"})
 	status, _ := sendRequest(h, http.MethodPut, bootParametersPath, `{"hosts":["x3000c0s7b0n0"],"kernel":"http://127.0.0.1/k"}`)
 	require.Equal(t, 200, status)
 	status, script := sendRequest(h, http.MethodGet, "/boot/v1/bootscript?name=x3000c0s7b0n0", "")

@@ -62,12 +62,12 @@ func (s *server) handleVaultLogin(w http.ResponseWriter, r *http.Request) {
 	default:
 		token := "hvs." + rand.Text() + rand.Text()
 		s.mu.Lock()
-		s.vaultTokens[token] = time.Now().Add(s.TokenLife)
+		s.vaultTokens[token] = time.Now().Add(s.TokenTTL)
 		s.mu.Unlock()
 		writeJSON(w, vaultResponse{RequestID: rand.Text(), Auth: map[string]any{
 			"client_token": token, "accessor": rand.Text(), "policies": []string{"default", s.VaultRole},
 			"token_policies": []string{"default", s.VaultRole}, "metadata": map[string]string{"role": s.VaultRole},
-			"lease_duration": int(s.TokenLife.Seconds()), "renewable": true, "entity_id": "", "token_type": "service", "orphan": true,
+			"lease_duration": int(s.TokenTTL.Seconds()), "renewable": true, "entity_id": "", "token_type": "service", "orphan": true,
 		}})
 	}
 }

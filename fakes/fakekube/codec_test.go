@@ -81,7 +81,7 @@ func newTestPod(change func(*kube.Pod)) fakes.KubeObject {
 			Namespace: "services", Name: "web-0", UID: "u-1", Version: "7", Created: born, Labels: map[string]string{"app": "web", "tier": "front"},
 			Owners: []kube.Owner{{APIVersion: "apps/v1", Kind: "StatefulSet", Name: "web", UID: "s-1", Controller: true}},
 		},
-		Node: "ncn-w001", Phase: kube.Running, EmptyDirs: []string{"cache"}, Grace: 30 * time.Second,
+		Node: "ncn-w001", Phase: kube.Running, EmptyDirs: []string{"cache"}, GracePeriod: 30 * time.Second,
 		Containers: []kube.Container{{Name: "web", Image: "registry.local/web:1", Ready: true}},
 		Conditions: []kube.Condition{{Type: "Ready", Status: "True", Since: born}},
 	}
@@ -99,7 +99,7 @@ func newTestNode(change func(*kube.Node)) fakes.KubeObject {
 		},
 		Taints:     []kube.Taint{{Key: "dedicated", Value: "gpu", Effect: "NoSchedule"}},
 		Conditions: []kube.Condition{{Type: "Ready", Status: "True", Reason: "KubeletReady", Since: born}},
-		BootID:     "boot-1", Kubelet: "v1.32.9",
+		BootID:     "boot-1", KubeletVersion: "v1.32.9",
 	}
 	if change != nil {
 		change(&n)
@@ -217,7 +217,7 @@ func TestObjects(t *testing.T) {
 
 	var b policyv1.PodDisruptionBudget
 	encodeAndDecode(t, fakes.KubeObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Budget: &kube.Budget{
-		Meta: kube.Meta{Namespace: "services", Name: "web"}, MinAvailable: "50%", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3, UnhealthyAlways: true,
+		Meta: kube.Meta{Namespace: "services", Name: "web"}, MinAvailable: "50%", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3, AlwaysEvictUnhealthy: true,
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}, MatchExpressions: []kube.Requirement{{Key: "tier", Operator: "Exists"}}},
 	}}, &b)
 	require.Equal(t, "50%", b.Spec.MinAvailable.String())

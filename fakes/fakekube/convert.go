@@ -61,7 +61,7 @@ func toNode(n kube.Node) *corev1.Node {
 			DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: 10250}},
 			NodeInfo: corev1.NodeSystemInfo{
 				MachineID: fmt.Sprintf("%08x%08x%08x%08x", hashName(n.Name), hashName(n.Name+"-"), hashName(n.Name+"--"), hashName(n.Name+"---")),
-				BootID:    n.BootID, KubeletVersion: n.Kubelet, KernelVersion: "6.4.0-150600.23.65-default",
+				BootID:    n.BootID, KubeletVersion: n.KubeletVersion, KernelVersion: "6.4.0-150600.23.65-default",
 				OSImage: "SUSE Linux Enterprise Server 15 SP6", ContainerRuntimeVersion: "containerd://2.0.5",
 				OperatingSystem: "linux", Architecture: "amd64",
 			},
@@ -107,10 +107,10 @@ func nodeResources(cpu, memory, disk string) corev1.ResourceList {
 
 // toPod converts a pod. Fields that the cluster does not have get the values of a small service.
 func toPod(p kube.Pod) *corev1.Pod {
-	grace := int64(p.Grace / time.Second)
+	grace := int64(p.GracePeriod / time.Second)
 	pod := &corev1.Pod{
 		TypeMeta:   metav1.TypeMeta{Kind: "Pod", APIVersion: "v1"},
-		ObjectMeta: toMeta(p.Meta, p.Grace),
+		ObjectMeta: toMeta(p.Meta, p.GracePeriod),
 		Spec: corev1.PodSpec{
 			NodeName: p.Node, TerminationGracePeriodSeconds: &grace, RestartPolicy: restartPolicy(p),
 			DNSPolicy: corev1.DNSClusterFirst, SchedulerName: corev1.DefaultSchedulerName, ServiceAccountName: "default",
@@ -201,7 +201,7 @@ func toBudget(b kube.Budget) *policyv1.PodDisruptionBudget {
 		},
 	}
 	budget.Generation = 1
-	if b.UnhealthyAlways {
+	if b.AlwaysEvictUnhealthy {
 		policy := policyv1.AlwaysAllow
 		budget.Spec.UnhealthyPodEvictionPolicy = &policy
 	}

@@ -345,7 +345,7 @@ func (k addressedInventory) Nodes(ctx context.Context) ([]lifecycle.Node, error)
 func TestMasterScripts(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Masters: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := l.world.Site()
-	site.Exec, site.Inventory, site.PollInterval, site.Settle = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
+	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
 	l.world.Machine("ncn-m001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
 		return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata"})
 	})
@@ -371,7 +371,7 @@ func TestMasterScripts(t *testing.T) {
 	members, err = l.world.Etcd().Members(t.Context())
 	require.NoError(t, err)
 	for _, m := range members {
-		require.True(t, m.Healthy, m.Why)
+		require.True(t, m.Healthy, m.Reason)
 	}
 	unit, err := m.ReadFile("/etc/systemd/system/etcd.service")
 	require.NoError(t, err)
@@ -385,7 +385,7 @@ func TestStorageScripts(t *testing.T) {
 	}
 	l := newSSHFixture(t, fakes.Layout{Masters: 1, Storage: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := l.world.Site()
-	site.Exec, site.Inventory, site.PollInterval, site.Settle = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
+	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
 	m := l.world.Machine("ncn-s001")
 	before := m.ProbeSignature("/dev/sdg")
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-s001"), ncn.Storage, ncn.Image("ncn-images/ceph", "0.1.110")))

@@ -157,7 +157,7 @@ func (c *Cluster) Members(ctx context.Context) (members []etcd.Member, err error
 	err = c.runCall(ctx, CallMembers, func() error {
 		members = slices.Clone(c.members)
 		for i, m := range members {
-			members[i].Healthy, members[i].Why = c.checkHealth(m)
+			members[i].Healthy, members[i].Reason = c.checkHealth(m)
 		}
 		return nil
 	})
@@ -273,7 +273,7 @@ func (c *Cluster) Peek() []etcd.Member {
 	defer c.mu.Unlock()
 	members := slices.Clone(c.members)
 	for i, m := range members {
-		members[i].Healthy, members[i].Why = c.checkHealth(m)
+		members[i].Healthy, members[i].Reason = c.checkHealth(m)
 	}
 	return members
 }

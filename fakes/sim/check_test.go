@@ -68,7 +68,7 @@ func TestFindsPanic(t *testing.T) {
 // A step that leaves a node armed after an error is found, and Shrink reduces the faults to the one that matters.
 func TestShrink(t *testing.T) {
 	cfg := sim.Config{
-		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 3}, MaxFaults: 8, Horizon: 30,
+		Layout: fakes.Layout{Release: fakes.CSM12, Workers: 3}, MaxFaults: 8, FaultHorizon: 30,
 		Faults: []sim.Kind{sim.Slow, sim.Refuse, sim.AdminParam, sim.ClockStep},
 		Work: singleStepWork(lifecycle.Step{Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
 			h := ctx.Value(hostKey{}).(ncn.Host)
@@ -138,6 +138,6 @@ func TestGivenUp(t *testing.T) {
 	r := sim.Run(t, sim.Config{Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1}, Work: func(ctx context.Context, p *sim.Process) error {
 		return errors.New("not today")
 	}})
-	require.Empty(t, r.Ends)
+	require.Empty(t, r.Runs)
 	require.ErrorContains(t, r.Err, "not today")
 }

@@ -119,8 +119,8 @@ func (s *simulator) runStep() bool {
 	case s.step >= s.MaxSteps:
 		s.addViolation("I11", "the runs have not ended after %d calls: %s", s.step, s.describeOpenRuns())
 		return false
-	case s.Bound > 0 && time.Since(s.lastFaultEnd) > s.Bound:
-		s.addViolation("I11", "the runs have not ended %v after the last fault: %s", s.Bound, s.describeOpenRuns())
+	case s.RecoveryTimeout > 0 && time.Since(s.lastFaultEnd) > s.RecoveryTimeout:
+		s.addViolation("I11", "the runs have not ended %v after the last fault: %s", s.RecoveryTimeout, s.describeOpenRuns())
 		return false
 	case s.allEnded() && len(s.scheduled) == 0:
 		return false
@@ -129,7 +129,7 @@ func (s *simulator) runStep() bool {
 	rng := s.randForStep()
 	switch {
 	case len(ready) == 0:
-		s.waitForEvent(s.lastFaultEnd.Add(s.Bound + time.Second))
+		s.waitForEvent(s.lastFaultEnd.Add(s.RecoveryTimeout + time.Second))
 	case rng.IntN(64) == 0:
 		s.waitForEvent(time.Now().Add(time.Duration(rng.Int64N(int64(5 * time.Second)))))
 		s.step++

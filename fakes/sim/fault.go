@@ -83,7 +83,7 @@ func defaultKinds() []Kind {
 
 // Fault is one fault of a run.
 type Fault struct {
-	Number int // for Config.Without
+	Number int // for Config.SkipFaults
 	Kind   Kind
 	Step   int    // the first call that the fault can affect
 	Detail string // the actual effect
@@ -121,12 +121,12 @@ func (s *simulator) planFaults() []*Fault {
 	rng := s.randFor("faults")
 	var all []*Fault
 	for i := range rng.IntN(s.MaxFaults + 1) {
-		f := &Fault{Number: i, Kind: s.Faults[rng.IntN(len(s.Faults))], Step: 1 + rng.IntN(s.Horizon), randomState: rng.Uint64() | 1}
+		f := &Fault{Number: i, Kind: s.Faults[rng.IntN(len(s.Faults))], Step: 1 + rng.IntN(s.FaultHorizon), randomState: rng.Uint64() | 1}
 		f.skip = f.randomBelow(4)
 		f.writes = f.Kind == LoseReply && f.randomBelow(2) == 0
 		f.begins = f.Kind == AdminMount && f.randomBelow(2) == 0
 		f.inStep = f.Kind == Pause && f.randomBelow(4) > 0
-		if !slices.Contains(s.Without, i) {
+		if !slices.Contains(s.SkipFaults, i) {
 			all = append(all, f)
 		}
 	}
@@ -142,8 +142,8 @@ func (s *simulator) planExtraFaults() []*Fault {
 	rng := s.randFor("newer faults")
 	var all []*Fault
 	for i := range rng.IntN(3) {
-		f := &Fault{Number: s.MaxFaults + i, Kind: extraKinds()[rng.IntN(len(extraKinds()))], Step: 1 + rng.IntN(s.Horizon), randomState: rng.Uint64() | 1}
-		if !slices.Contains(s.Without, f.Number) {
+		f := &Fault{Number: s.MaxFaults + i, Kind: extraKinds()[rng.IntN(len(extraKinds()))], Step: 1 + rng.IntN(s.FaultHorizon), randomState: rng.Uint64() | 1}
+		if !slices.Contains(s.SkipFaults, f.Number) {
 			all = append(all, f)
 		}
 	}

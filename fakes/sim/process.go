@@ -126,7 +126,7 @@ func (s *simulator) startWork(ctx context.Context, work Work) *Process {
 	p.Site.BSS = newDeterministicBSS(p.Site.BSS, s)
 	p.Site.Journal = p.Journal
 	p.Site.Actor = "sim"
-	p.Site.PollInterval = s.Poll
+	p.Site.PollInterval = s.PollInterval
 	p.Site.Now = p.Now
 	p.Site.NewID = p.newID
 

@@ -131,7 +131,7 @@ func (w *recoveryModel) bootParams() bss.Entry {
 // isBeingErased reports whether the node is wiped, or loses its files at its next boot.
 func (w *recoveryModel) isBeingErased() bool {
 	e := w.bootParams()
-	return bss.Armed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") || w.readNodeFile(wipedMark) != ""
+	return bss.IsArmed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") || w.readNodeFile(wipedMark) != ""
 }
 
 const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe.sh

@@ -139,7 +139,7 @@ func newSequence(seed uint64) sequence {
 	rng := rand.New(rand.NewPCG(seed, 29))
 	s := sequence{seed: seed, role: []lifecycle.Role{lifecycle.Worker, lifecycle.Master, lifecycle.Storage}[seed%3]}
 	s.node = fmt.Sprintf("ncn-%c00%d", s.role[0], pickOne(rng, 1, 2)) // the first of a role has duties of its own
-	s.retain = pickOne(rng, nil, &backup.RetentionPolicy{Last: 1}, &backup.RetentionPolicy{Last: 2, DropUnfinished: true})
+	s.retain = pickOne(rng, nil, &backup.RetentionPolicy{KeepLast: 1}, &backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true})
 	path := "ncn-images/k8s"
 	if s.role == lifecycle.Storage {
 		path = "ncn-images/ceph"

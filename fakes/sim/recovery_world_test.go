@@ -297,7 +297,7 @@ func (w *recoveryModel) runOperatorCommand(what string, r request, do func(*oper
 	defer cancel()
 	controller := w.audit.journals[w.at].Controller(w.newName("process"))
 	p := &operatorProcess{ctx: ctx, site: w.cluster.Site(), fault: r.fault, kill: func() { controller.Kill(); cancel() }}
-	p.site.Journal, p.site.Observe, p.site.Retain, p.site.PollInterval = controller, p.handleEvent, w.retain, time.Minute
+	p.site.Journal, p.site.Observer, p.site.Retention, p.site.PollInterval = controller, p.handleEvent, w.retain, time.Minute
 	p.site.NewID = func() string { return r.id }
 	p.jobs = job.New(controller, ncn.Kind(p.site)).With(lifecycle.WithObserver(p.handleEvent))
 

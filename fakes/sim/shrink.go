@@ -23,7 +23,7 @@ func Shrink(t *testing.T, r Result) Result {
 		return false
 	}
 	cfg := r.Config
-	cfg.Horizon = cfg.withDefaults().Horizon // the Horizon must not change with the layout
+	cfg.FaultHorizon = cfg.withDefaults().FaultHorizon // the Horizon must not change with the layout
 	for _, layout := range smallerLayouts(cfg.Layout) {
 		fewer := cfg
 		fewer.Layout = layout
@@ -34,7 +34,7 @@ func Shrink(t *testing.T, r Result) Result {
 	}
 	for _, f := range slices.Backward(slices.Clone(r.Faults)) {
 		fewer := cfg
-		fewer.Without = append(slices.Clone(cfg.Without), f.Number)
+		fewer.SkipFaults = append(slices.Clone(cfg.SkipFaults), f.Number)
 		if again(fewer) {
 			cfg = fewer
 		}

@@ -27,15 +27,15 @@ type Config struct {
 	// faults.
 	Faults    []Kind
 	MaxFaults int
-	// Horizon is the number of calls within which all faults begin. Default: 200 for each node of the layout.
-	Horizon int
-	// Without has the numbers of faults to leave out. [Shrink] sets Without to the irrelevant faults.
-	Without []int
+	// FaultHorizon is the number of calls within which all faults begin. Default: 200 for each node of the layout.
+	FaultHorizon int
+	// SkipFaults has the numbers of faults to leave out. [Shrink] sets Without to the irrelevant faults.
+	SkipFaults []int
 
-	// Poll is the polling interval of the site. Default: 30 s.
-	Poll time.Duration
-	// Bound is the simulated time within which all runs must end after the last fault. Default: 24 h.
-	Bound time.Duration
+	// PollInterval is the polling interval of the site. Default: 30 s.
+	PollInterval time.Duration
+	// RecoveryTimeout is the simulated time within which all runs must end after the last fault. Default: 24 h.
+	RecoveryTimeout time.Duration
 	// MaxSteps is the maximum number of calls. Default: 50,000.
 	MaxSteps int
 	// CheckEvery is the number of calls between two checks of all invariants. Default: 100. Invariants that a single call can violate are checked at each call anyway.
@@ -61,7 +61,7 @@ type Result struct {
 	Faults         []Fault // the injected faults
 	Violations     []fakes.Violation
 	FirstViolation int // number of calls before the first violation
-	Ends           []RunResult
+	Runs           []RunResult
 	Err            error // errors returned by Work in processes that were not killed
 	Steps          int
 	Elapsed        time.Duration // simulated time
@@ -110,8 +110,8 @@ func (c Config) withDefaults() Config {
 	if c.Faults == nil {
 		c.Faults = defaultKinds()
 	}
-	if c.Horizon == 0 {
-		c.Horizon = 200 * max(1, c.Layout.Masters+c.Layout.Workers+c.Layout.Storage+len(c.Layout.Nodes))
+	if c.FaultHorizon == 0 {
+		c.FaultHorizon = 200 * max(1, c.Layout.Masters+c.Layout.Workers+c.Layout.Storage+len(c.Layout.Nodes))
 	}
 	set := func(n *int, def int) {
 		if *n == 0 {
@@ -120,11 +120,11 @@ func (c Config) withDefaults() Config {
 	}
 	set(&c.MaxSteps, 50_000)
 	set(&c.CheckEvery, 100)
-	if c.Poll == 0 {
-		c.Poll = 30 * time.Second
+	if c.PollInterval == 0 {
+		c.PollInterval = 30 * time.Second
 	}
-	if c.Bound == 0 {
-		c.Bound = 24 * time.Hour
+	if c.RecoveryTimeout == 0 {
+		c.RecoveryTimeout = 24 * time.Hour
 	}
 	return c
 }
@@ -133,7 +133,7 @@ func (c Config) withDefaults() Config {
 func (s *simulator) buildResult() Result {
 	r := Result{
 		Config: s.original, Hash: s.hash.Sum64(), Trace: s.trace, Steps: s.step, Elapsed: s.elapsed,
-		Violations: s.violations, FirstViolation: s.firstViolation, Ends: s.ends, Err: s.workErr,
+		Violations: s.violations, FirstViolation: s.firstViolation, Runs: s.ends, Err: s.workErr,
 	}
 	for _, f := range s.faults {
 		if f.Fired {

@@ -49,11 +49,11 @@ func workerScenario(seed uint64) sim.Config {
 	image := ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}
 	switch rng.IntN(8) {
 	case 0:
-		cfg.Work, cfg.Horizon = powerVerbsWork(width), 20*workers
+		cfg.Work, cfg.FaultHorizon = powerVerbsWork(width), 20*workers
 	case 1:
 		cfg.Work = sim.Rebuilds(width, ncn.Spec{})
 	case 2:
-		cfg.Bound = 2 * rollout.DefaultOutageDeadline // a rollout may wait that long for a node that is down
+		cfg.RecoveryTimeout = 2 * rollout.DefaultOutageDeadline // a rollout may wait that long for a node that is down
 		cfg.Work = sim.Rollout(rollout.Policy{MaxConcurrent: width, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: workers}}}, image)
 	default:
 		cfg.Work = sim.Rebuilds(width, image)
@@ -165,7 +165,7 @@ func fleetScenario(seed uint64) sim.Config {
 		policy.HostDeadline = 12 * time.Hour
 	}
 	return sim.Config{
-		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(8), Bound: 2 * rollout.DefaultOutageDeadline,
+		Seed: seed, Layout: fakes.Layout{Release: fakes.CSM12, Workers: workers}, MaxFaults: 1 + rng.IntN(8), RecoveryTimeout: 2 * rollout.DefaultOutageDeadline,
 		Work: sim.Rollout(policy, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}}),
 	}
 }
@@ -232,9 +232,9 @@ func runSeeds(t *testing.T, list []uint64, older int, scenario func(uint64) sim.
 	t.Run("all", func(t *testing.T) {
 		runInParallel(t, len(list), func(t *testing.T, i int) {
 			cfg := scenario(list[i])
-			cfg.Without = parseInts(t, *without)
+			cfg.SkipFaults = parseInts(t, *without)
 			if i < older {
-				cfg.Without = append(cfg.Without, cfg.MaxFaults, cfg.MaxFaults+1)
+				cfg.SkipFaults = append(cfg.SkipFaults, cfg.MaxFaults, cfg.MaxFaults+1)
 			}
 			for kind := range strings.SplitSeq(*kinds, ",") {
 				if kind != "" {
@@ -281,7 +281,7 @@ func (s *seedStats) addResult(r sim.Result) int {
 	for _, f := range r.Faults {
 		s.faults[f.Kind]++
 	}
-	for _, e := range r.Ends {
+	for _, e := range r.Runs {
 		s.ends[e.State]++
 	}
 	return s.runs
@@ -347,5 +347,5 @@ func firstDifference(a, b sim.Result) string {
 			return fmt.Sprintf("the runs differ from\n%v\n%v", a.Trace[i], b.Trace[i])
 		}
 	}
-	return fmt.Sprintf("%d and %d calls, ends %v and %v, breaches %v and %v", len(a.Trace), len(b.Trace), a.Ends, b.Ends, a.Violations, b.Violations)
+	return fmt.Sprintf("%d and %d calls, ends %v and %v, breaches %v and %v", len(a.Trace), len(b.Trace), a.Runs, b.Runs, a.Violations, b.Violations)
 }

@@ -27,8 +27,8 @@ func TestSpeed(t *testing.T) {
 	for i := range n {
 		r := sim.Run(t, sim.Config{Seed: uint64(i), Layout: fakes.Layout{Workers: 1}, Work: sim.Rebuilds(1, ncn.Spec{Image: &bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}})})
 		require.Empty(t, r.Violations)
-		require.Len(t, r.Ends, 1)
-		require.Equal(t, lifecycle.StateDone, r.Ends[0].State)
+		require.Len(t, r.Runs, 1)
+		require.Equal(t, lifecycle.StateDone, r.Runs[0].State)
 		calls += r.Steps
 	}
 	took := time.Since(start)

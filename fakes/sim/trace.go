@@ -61,7 +61,7 @@ func (r Result) Report() string {
 	}
 	fmt.Fprintf(&b, "seed %d, %d calls in %v of simulated time\n", r.Config.Seed, r.Steps, r.Elapsed.Round(time.Second))
 	fmt.Fprintf(&b, "replay: go test ./fakes/sim -run %s -sim.seed=%d%s\n", r.test, r.Config.Seed, r.Config.withoutFlag())
-	fmt.Fprintf(&b, "or sim.Config{Seed: %d, Without: %#v, …}\n", r.Config.Seed, r.Config.Without)
+	fmt.Fprintf(&b, "or sim.Config{Seed: %d, Without: %#v, …}\n", r.Config.Seed, r.Config.SkipFaults)
 	for _, f := range r.Faults {
 		fmt.Fprintln(&b, "fault", f)
 	}
@@ -76,17 +76,17 @@ func (r Result) Report() string {
 		last = i
 		fmt.Fprintln(&b, e)
 	}
-	for _, e := range r.Ends {
+	for _, e := range r.Runs {
 		fmt.Fprintln(&b, "end:", e)
 	}
 	return b.String()
 }
 
 func (c Config) withoutFlag() string {
-	if len(c.Without) == 0 {
+	if len(c.SkipFaults) == 0 {
 		return ""
 	}
-	return " -sim.without=" + strings.Trim(strings.ReplaceAll(fmt.Sprint(c.Without), " ", ","), "[]")
+	return " -sim.without=" + strings.Trim(strings.ReplaceAll(fmt.Sprint(c.SkipFaults), " ", ","), "[]")
 }
 
 func (r Result) isRelevantEvent(i int) bool {

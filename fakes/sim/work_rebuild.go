@@ -65,7 +65,7 @@ const (
 	maxRefusals   = 5                // limit of refused runs for a host
 	retryInterval = time.Minute      // polling interval
 	planTimeout   = 10 * time.Minute // limit for planning
-	maxRounds     = 4 * 24 * 60      // outlasts Config.Bound
+	maxRounds     = 4 * 24 * 60      // outlasts Config.RecoveryTimeout
 )
 
 func (t *hostTask) runToEnd(ctx context.Context) error {

@@ -145,9 +145,9 @@ func limitToHalfACore(t *testing.T, pid int) {
 // timeShell runs a command of the shell, and returns how many seconds it took, and how many of all cores, for all programs.
 func timeShell(t *testing.T, command string) (seconds, work float64) {
 	t.Helper()
-	began, busy := time.Now(), cores.Busy()
+	began, busy := time.Now(), cores.BusySeconds()
 	runProgram(t, nil, "bash", "-o", "pipefail", "-c", command)
-	return time.Since(began).Seconds(), cores.Busy() - busy
+	return time.Since(began).Seconds(), cores.BusySeconds() - busy
 }
 
 // slowLink returns an address that leads to addr, over a link that carries so many bytes a second to the client.

@@ -40,7 +40,7 @@ func TestAPIServer(t *testing.T) {
 	for _, version := range []string{"1.20.3", "1.34.3"} {
 		t.Run(version, func(t *testing.T) {
 			s := startAPIServer(t, binary, version)
-			harness := kubetest.Harness{API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget, Wait: time.Minute}
+			harness := kubetest.Harness{API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget, Timeout: time.Minute}
 			for _, check := range kubetest.Checks() {
 				t.Run(check.Name, func(t *testing.T) { check.Run(t, harness) })
 			}

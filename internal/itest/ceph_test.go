@@ -284,8 +284,8 @@ func TestCeph(t *testing.T) {
 	w := fakes.New(fakes.Layout{Release: fakes.CSM12, Masters: 1, Storage: 4, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := w.Site()
 	exec := site.Exec
-	site.Exec, site.PollInterval, site.Settle = cephNodes{exec, exec.(lifecycle.HostKeyKeeper), l}, 50*time.Millisecond, time.Millisecond
-	site.Observe = func(e lifecycle.Event) { t.Log(e.Time.Format(time.TimeOnly), e.Type, e.Step, e.Detail) }
+	site.Exec, site.PollInterval, site.SettleTime = cephNodes{exec, exec.(lifecycle.HostKeyKeeper), l}, 50*time.Millisecond, time.Millisecond
+	site.Observer = func(e lifecycle.Event) { t.Log(e.Time.Format(time.TimeOnly), e.Type, e.Step, e.Detail) }
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 

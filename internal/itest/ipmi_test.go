@@ -127,7 +127,7 @@ func TestIPMISimulator(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ctl := ipmi.New(ipmi.Config{Credentials: newCredential(bmcUser, bmcPassword), CipherSuites: suites})
 			powertest.Run(t, powertest.Harness{
-				Controller: ctl, BMC: bmc, UUID: boardUUID, Wait: 4 * time.Second,
+				Controller: ctl, BMC: bmc, UUID: boardUUID, Timeout: 4 * time.Second,
 				UnreachableBMC: power.BMC{Name: "silent", Host: silent.LocalAddr().String()},
 				CycleTurnsOn:   true, ResetIgnored: true, LosesBoot: true,
 			})

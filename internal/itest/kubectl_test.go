@@ -279,7 +279,7 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 		}
 	}
 	lone := func(name string, change func(*kube.Pod)) kube.Pod {
-		p := kube.Pod{Meta: kube.Meta{Namespace: "default", Name: name}, Node: node, EmptyDirs: dirs(), Grace: time.Second}
+		p := kube.Pod{Meta: kube.Meta{Namespace: "default", Name: name}, Node: node, EmptyDirs: dirs(), GracePeriod: time.Second}
 		change(&p)
 		return k.AddPod(p)
 	}

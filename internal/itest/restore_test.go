@@ -16,7 +16,7 @@ func TestBackupAndRestoreOfANode(t *testing.T) {
 	n := startNode(t)
 	n.site.Exec, n.site.Backups = n.exec, startGateway(t).newStore(t) // this node gets a /root of its own
 	var told []string
-	n.site.Observe = func(e lifecycle.Event) {
+	n.site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventWait {
 			told = append(told, e.Detail)
 		}

@@ -109,7 +109,7 @@ printf abc >z
 	defer f.Close()
 	r, w := io.Pipe()
 	defer r.Close()
-	go func() { w.CloseWithError(rpmtar.New(rpmtar.Config{Ratio: 1 << 20}).Convert(ctx, f, w)) }()
+	go func() { w.CloseWithError(rpmtar.New(rpmtar.Config{MaxRatio: 1 << 20}).Convert(ctx, f, w)) }()
 	got := map[string]string{}
 	for name, line := range readTarGz(t, r) {
 		kind, _, _ := strings.Cut(line, " ")

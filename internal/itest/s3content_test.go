@@ -28,7 +28,7 @@ func (g *s3Server) contentConfig(t *testing.T) s3content.Config {
 	store := g.storeConfig(t)
 	return s3content.Config{
 		Endpoint: g.url, Bucket: s3Bucket, PathStyle: true, PlainHTTP: g.cert == nil, Credentials: store.Credentials, HTTP: store.HTTP,
-		CheckEvery: 10 * time.Millisecond, Spool: t.TempDir(),
+		CacheTTL: 10 * time.Millisecond, SpoolDir: t.TempDir(),
 	}
 }
 
@@ -43,10 +43,10 @@ func (g *s3Server) putObject(ctx context.Context, s *s3store.Store, name string,
 // The suite of contents, over a real server. Names that a backup's key cannot have are written where the server keeps them.
 func TestS3ContentConformance(t *testing.T) {
 	for _, secure := range []bool{false, true} {
-		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentRig {
+		bootsrvtest.RunContent(t, func(bootsrvtest.TB) bootsrvtest.ContentHarness {
 			g := startGatewayWith(t, secure)
 			s := g.newStore(t)
-			return bootsrvtest.ContentRig{Content: s3content.New(g.contentConfig(t)), Put: func(ctx context.Context, name string, data []byte) error {
+			return bootsrvtest.ContentHarness{Content: s3content.New(g.contentConfig(t)), Put: func(ctx context.Context, name string, data []byte) error {
 				if backup.CheckKey(name) == nil {
 					return g.putObject(ctx, s, name, data)
 				}

@@ -34,7 +34,7 @@ func startCase(t *testing.T, conf ...string) *slurmCase {
 	l := startSlurm(t, []string{nodeA, nodeB}, conf...)
 	return &slurmCase{l, crus.Session{
 		Spec: crus.Spec{Partition: "batch", Order: crus.AsFree, UpgradeStepSize: 2, WorkloadManagerType: "slurm"},
-		Boot: l, WLM: slurm.New(slurm.Config{Runner: l}), PollInterval: time.Second, Settle: time.Second,
+		Boot: l, WLM: slurm.New(slurm.Config{Runner: l}), PollInterval: time.Second, SettleTime: time.Second,
 	}}
 }
 
@@ -235,7 +235,7 @@ func TestRebootPending(t *testing.T) {
 // The node comes back with less memory than Slurm expects.
 func TestInvalidRegistration(t *testing.T) {
 	c := startCase(t, "SlurmdParameters=")
-	c.session.Settle = 0 // slurmctld is killed
+	c.session.SettleTime = 0 // slurmctld is killed
 	c.whileOff = onlyOnNodeA(func() {
 		c.conf = strings.Replace(c.conf, "RealMemory=100", "RealMemory=90000000", 1)
 		c.restartController()

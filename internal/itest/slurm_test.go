@@ -45,7 +45,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 		l.names[x] = names[i]
 	}
 	wlm := slurm.New(slurm.Config{Runner: l, Names: groups})
-	crustest.WLM(t, wlm, crustest.Site{Nodes: xnames, Poll: 100 * time.Millisecond, Timeout: 20 * time.Second})
+	crustest.WLM(t, wlm, crustest.Site{Nodes: xnames, PollInterval: 100 * time.Millisecond, Timeout: 20 * time.Second})
 
 	ctx, stop := context.WithTimeout(t.Context(), 8*time.Minute) // the withdrawal alone is watched for 105 s
 	defer stop()
@@ -107,7 +107,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	var nodes []crus.Node
 	require.Eventually(t, func() bool {
 		nodes, err = wlm.Nodes(t.Context(), slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return x == broken }))
-		return err == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !n.TakesJobs() && n.Reason != ofSlurm })
+		return err == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !n.AcceptsJobs() && n.Reason != ofSlurm })
 	}, 15*time.Second, time.Second, "%+v", &nodes)
 	t.Logf("%d jobs ended meanwhile; %v", len(finished), time.Since(began))
 }

@@ -166,7 +166,7 @@ func TestS3Conformance(t *testing.T) {
 		g := startGatewayWith(t, secure)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
-		backuptest.Run(ctx, t, g.newStore(t), backuptest.Config{Objects: 1100, Part: 8 << 20})
+		backuptest.Run(ctx, t, g.newStore(t), backuptest.Config{ListedObjects: 1100, PartSize: 8 << 20})
 		require.Empty(t, g.listFiles(t))
 	}
 }

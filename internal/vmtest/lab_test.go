@@ -172,8 +172,8 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 	l.machine.ConnectHardware(fakes.RealHardware{Exec: l.exec, Power: ipmi.New(ipmi.Config{Credentials: lifecycle.StaticCredentials{"bmc/" + strings.TrimSuffix(xname, "n0"): login}})})
 
 	l.site = l.Site()
-	l.site.Settle, l.site.PollInterval = time.Second, time.Second
-	l.site.Observe = func(e lifecycle.Event) {
+	l.site.SettleTime, l.site.PollInterval = time.Second, time.Second
+	l.site.Observer = func(e lifecycle.Event) {
 		if e.Type == lifecycle.EventStep || e.Type == lifecycle.EventEnd {
 			t.Logf("%s %d/%d %s %s %s", e.Time.Format(time.TimeOnly), e.Index, e.Total, e.Step, e.State, e.Detail)
 		}
@@ -203,7 +203,7 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 // newServiceHandler is what the node finds on its network: the site's services, images, and our key.
 func (l *lab) newServiceHandler(url string) http.Handler {
 	site := fakehttp.New(fakehttp.Config{
-		Cluster: l.Cluster, Chain: url + "/apis/bss", Advertise: url, S3: &fakehttp.S3{Endpoint: url, AccessKey: "BSS"},
+		Cluster: l.Cluster, ChainURL: url + "/apis/bss", AdvertiseURL: url, S3: &fakehttp.S3{Endpoint: url, AccessKey: "BSS"},
 	})
 	mux := http.NewServeMux()
 	mux.Handle("/", site)

@@ -346,5 +346,5 @@ func (l *lab) requireDisarmed() {
 	l.t.Helper()
 	e, err := l.site.BSS.Get(l.t.Context(), xname)
 	require.NoError(l.t, err)
-	require.False(l.t, bss.Armed(e), e.Params)
+	require.False(l.t, bss.IsArmed(e), e.Params)
 }

@@ -79,7 +79,7 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLoc
 		keyIsAbsent(j.keys.runLockKey(l.Run)),
 	).Then(ops...).Commit()
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		j.forgetSession(session)
+		j.invalidateSession(session)
 		return errStaleRead
 	}
 	if err == nil && !resp.Succeeded {

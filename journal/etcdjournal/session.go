@@ -34,7 +34,7 @@ func (j *Journal) currentSession() clientv3.LeaseID {
 	return j.session
 }
 
-func (j *Journal) forgetSession(id clientv3.LeaseID) {
+func (j *Journal) invalidateSession(id clientv3.LeaseID) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.session == id {
@@ -69,7 +69,7 @@ func (j *Journal) renewSession(ctx context.Context, c *clientv3.Client, id clien
 	_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: int64(id)}) // Recv returns the cause of a failure
 	renewed, err := stream.Recv()
 	if err == nil && renewed.TTL <= 0 {
-		j.forgetSession(id)
+		j.invalidateSession(id)
 	}
 	return err
 }

@@ -22,9 +22,9 @@ type Config struct {
 	Context    string               // context in the kubeconfig; default: its current context
 	InCluster  bool                 // use the service account of the pod in which this program runs
 
-	Timeout  time.Duration // for one call with its retries, and for the first answer to a watch; default: 30 s
-	Idle     time.Duration // a watch that receives nothing for this time ends; default: 2 minutes, twice the interval of bookmarks
-	InFlight int           // limit of simultaneous evictions in all drains; default: 128
+	Timeout          time.Duration // for one call with its retries, and for the first answer to a watch; default: 30 s
+	WatchIdleTimeout time.Duration // a watch that receives nothing for this time ends; default: 2 minutes, twice the interval of bookmarks
+	MaxEvictions     int           // limit of simultaneous evictions in all drains; default: 128
 
 	// Limits is a client-side rate limit. Default: that of REST, or none. A Clientset keeps its own.
 	Limits *Limits
@@ -70,13 +70,13 @@ func Load(cfg Config) *Client {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 30 * time.Second
 	}
-	if cfg.Idle <= 0 {
-		cfg.Idle = 2 * time.Minute
+	if cfg.WatchIdleTimeout <= 0 {
+		cfg.WatchIdleTimeout = 2 * time.Minute
 	}
-	if cfg.InFlight <= 0 {
-		cfg.InFlight = 128
+	if cfg.MaxEvictions <= 0 {
+		cfg.MaxEvictions = 128
 	}
-	return &Client{cfg: cfg, slots: make(chan struct{}, cfg.InFlight)}
+	return &Client{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}
 }
 
 // Slots limits the evictions that run at the same time: a send takes a slot, a receive frees it.

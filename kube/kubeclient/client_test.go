@@ -252,7 +252,7 @@ func TestLimits(t *testing.T) {
 	require.Greater(t, calls(kubeclient.Load(cfg), 11), 400*time.Millisecond)
 
 	require.Equal(t, 128, cap(kubeclient.New(nil).Slots()))
-	require.Equal(t, 3, cap(kubeclient.Load(kubeclient.Config{InFlight: 3}).Slots()))
+	require.Equal(t, 3, cap(kubeclient.Load(kubeclient.Config{MaxEvictions: 3}).Slots()))
 }
 
 // New uses the clientset's connections and credentials.

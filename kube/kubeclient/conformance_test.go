@@ -179,7 +179,7 @@ func TestPostgresRole(t *testing.T) {
 	for range 2 { // the second switchover replaces the key of the first
 		from := services.Worker{API: c, Node: lifecycle.Node{Name: leaderNode()}}
 		require.NoError(t, services.MovePostgresLeaders(t.Context(), from,
-			services.WithPoll(20*time.Millisecond), services.WithTimeout(time.Minute)))
+			services.WithPollInterval(20*time.Millisecond), services.WithTimeout(time.Minute)))
 		require.NotEqual(t, from.Node.Name, leaderNode())
 	}
 }

@@ -37,7 +37,7 @@ func convertMeta(m metav1.ObjectMeta) kube.Meta {
 func convertNode(n corev1.Node) kube.Node {
 	out := kube.Node{
 		Meta: convertMeta(n.ObjectMeta), Unschedulable: n.Spec.Unschedulable,
-		BootID: n.Status.NodeInfo.BootID, Kubelet: n.Status.NodeInfo.KubeletVersion,
+		BootID: n.Status.NodeInfo.BootID, KubeletVersion: n.Status.NodeInfo.KubeletVersion,
 	}
 	for _, kind := range []corev1.NodeAddressType{corev1.NodeInternalIP, corev1.NodeExternalIP} {
 		for _, a := range n.Status.Addresses {
@@ -87,11 +87,11 @@ const defaultGrace = 30 * time.Second
 
 func convertPod(p corev1.Pod) kube.Pod {
 	out := kube.Pod{
-		Meta: convertMeta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase), Grace: defaultGrace,
+		Meta: convertMeta(p.ObjectMeta), Node: p.Spec.NodeName, Phase: kube.Phase(p.Status.Phase), GracePeriod: defaultGrace,
 		Containers: convertContainers(p), ToleratesCordon: slices.ContainsFunc(p.Spec.Tolerations, toleratesCordon),
 	}
 	if s := p.Spec.TerminationGracePeriodSeconds; s != nil {
-		out.Grace = time.Duration(*s) * time.Second
+		out.GracePeriod = time.Duration(*s) * time.Second
 	}
 	for _, c := range p.Status.Conditions {
 		out.Conditions = append(out.Conditions, kube.Condition{
@@ -133,8 +133,8 @@ func convertBudget(b policyv1.PodDisruptionBudget) kube.Budget {
 	always := b.Spec.UnhealthyPodEvictionPolicy
 	return kube.Budget{
 		Meta: convertMeta(b.ObjectMeta), Selector: convertSelector(b.Spec.Selector),
-		UnhealthyAlways: always != nil && *always == policyv1.AlwaysAllow,
-		Allowed:         int(b.Status.DisruptionsAllowed), Healthy: int(b.Status.CurrentHealthy),
+		AlwaysEvictUnhealthy: always != nil && *always == policyv1.AlwaysAllow,
+		Allowed:              int(b.Status.DisruptionsAllowed), Healthy: int(b.Status.CurrentHealthy),
 		Desired: int(b.Status.DesiredHealthy), Expected: int(b.Status.ExpectedPods),
 		MinAvailable: formatIntOrString(b.Spec.MinAvailable), MaxUnavailable: formatIntOrString(b.Spec.MaxUnavailable),
 	}

@@ -31,7 +31,7 @@
 // # Unresponsive servers
 //
 // Every call, and the first answer to a watch, has the deadline [Config].Timeout. A watch that receives nothing for
-// [Config].Idle, not even a bookmark, ends as if the server had ended it. The caller then lists again, and notices if the server
+// [Config].WatchIdleTimeout, not even a bookmark, ends as if the server had ended it. The caller then lists again, and notices if the server
 // is dead. Over HTTP/2, client-go also pings connections that were silent for 30 s.
 //
 // # Credentials

@@ -44,9 +44,9 @@ func ExampleLoad() {
 	url, done := startExampleServer()
 	defer done()
 	api := kubeclient.Load(kubeclient.Config{
-		REST:     &rest.Config{Host: url}, // or Kubeconfig: "/etc/kubernetes/admin.conf", or InCluster: true
-		Timeout:  10 * time.Second,
-		InFlight: 16, // evictions at once, over all drains
+		REST:         &rest.Config{Host: url}, // or Kubeconfig: "/etc/kubernetes/admin.conf", or InCluster: true
+		Timeout:      10 * time.Second,
+		MaxEvictions: 16, // evictions at once, over all drains
 	})
 
 	err := kube.Cordon(context.Background(), api, "ncn-w001")

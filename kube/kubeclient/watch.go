@@ -54,13 +54,13 @@ func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 		return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)
 	}
 	defer body.Close()
-	silence := time.AfterFunc(c.cfg.Idle, func() { cancel(errIdle) })
+	silence := time.AfterFunc(c.cfg.WatchIdleTimeout, func() { cancel(errIdle) })
 	defer silence.Stop()
 
 	err = readWatchEvents(ctx, json.NewDecoder(body), func(listening bool) {
 		silence.Stop() // nothing is read while on runs
 		if listening {
-			silence.Reset(c.cfg.Idle)
+			silence.Reset(c.cfg.WatchIdleTimeout)
 		}
 	}, on)
 	var refused handlerError

@@ -172,7 +172,7 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 func TestWatchNoticesSilence(t *testing.T) {
 	const idle = 100 * time.Millisecond
 	forEachHTTPVersion(t, scriptedWatchHandler(true, 0, watchEventJSON("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
-		cfg.Idle = idle
+		cfg.WatchIdleTimeout = idle
 		var seen []string
 		began := time.Now()
 		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen)))
@@ -180,13 +180,13 @@ func TestWatchNoticesSilence(t *testing.T) {
 		require.GreaterOrEqual(t, time.Since(began), idle)
 	})
 	forEachHTTPVersion(t, scriptedWatchHandler(false, idle*7/10, bookmark, bookmark, bookmark, watchEventJSON("ADDED", "late")), func(t *testing.T, cfg kubeclient.Config) {
-		cfg.Idle = 4 * idle
+		cfg.WatchIdleTimeout = 4 * idle
 		var seen []string
 		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen)))
 		require.Equal(t, []string{"late"}, seen)
 	})
 	forEachHTTPVersion(t, scriptedWatchHandler(false, 0, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
-		cfg.Idle = idle
+		cfg.WatchIdleTimeout = idle
 		var seen []string
 		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(c kube.PodChange) error {
 			if len(seen) == 0 {

@@ -31,8 +31,8 @@ type Harness struct {
 	Object kube.ObjectQuery
 	// Compact makes the server discard all resource versions up to now. Nil skips the check of expired versions.
 	Compact func()
-	// Wait is the time limit for effects, and Poll the polling interval. Defaults: 10 s and 10 ms.
-	Wait, Poll time.Duration
+	// Timeout is the time limit for effects, and PollInterval the polling interval. Defaults: 10 s and 10 ms.
+	Timeout, PollInterval time.Duration
 }
 
 // Check is one test of a [kube.API].
@@ -53,7 +53,7 @@ func Run(tb TB, h Harness) {
 func (c Check) Run(tb TB, h Harness) {
 	tb.Helper()
 	h.Namespace = cmp.Or(h.Namespace, "kubetest")
-	h.Wait, h.Poll = cmp.Or(h.Wait, 10*time.Second), cmp.Or(h.Poll, 10*time.Millisecond)
+	h.Timeout, h.PollInterval = cmp.Or(h.Timeout, 10*time.Second), cmp.Or(h.PollInterval, 10*time.Millisecond)
 	c.run(&suite{conformance.WithPrefix(tb, c.Name), h, fmt.Sprintf("t%d", nameCounter.Add(1))})
 }
 
@@ -179,9 +179,9 @@ func (s *suite) getNode() kube.Node {
 // waitUntil waits for cond.
 func (s *suite) waitUntil(what string, cond func() bool) {
 	s.Helper()
-	for deadline := time.Now().Add(s.Wait); !cond(); time.Sleep(s.Poll) {
+	for deadline := time.Now().Add(s.Timeout); !cond(); time.Sleep(s.PollInterval) {
 		if time.Now().After(deadline) {
-			s.Fatalf("waited %v for this condition: %s", s.Wait, what)
+			s.Fatalf("waited %v for this condition: %s", s.Timeout, what)
 		}
 	}
 }

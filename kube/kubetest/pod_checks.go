@@ -17,7 +17,7 @@ var errStopWatch = errors.New("enough")
 // collectPodChanges collects changes after a version until enough returns true.
 func (s *suite) collectPodChanges(q kube.PodQuery, version string, enough func([]kube.PodChange) bool) []kube.PodChange {
 	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), s.Wait)
+	ctx, cancel := context.WithTimeout(s.Context(), s.Timeout)
 	defer cancel()
 	var seen []kube.PodChange
 	for {
@@ -96,7 +96,7 @@ func testWatchSelector(s *suite) {
 	}
 	q = s.ownPodsQuery()
 	q.Node = "absent"
-	ctx, cancel := context.WithTimeout(s.Context(), 10*s.Poll)
+	ctx, cancel := context.WithTimeout(s.Context(), 10*s.PollInterval)
 	defer cancel()
 	err := s.API.WatchPods(ctx, q, from, func(c kube.PodChange) error { s.Errorf("a change of %s elsewhere", c.Pod.Name); return nil })
 	s.assertKind("WatchPods when its time is over", err, lifecycle.Timeout)
@@ -111,7 +111,7 @@ func testWatchReturnsCallerError(s *suite) {
 	}
 	ctx, cancel := context.WithCancel(s.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { time.Sleep(5 * s.Poll); cancel() })
+	wg.Go(func() { time.Sleep(5 * s.PollInterval); cancel() })
 	err := s.API.WatchPods(ctx, kube.PodQuery{Namespace: "absent"}, from, func(kube.PodChange) error { return nil })
 	s.assertKind("WatchPods", err, lifecycle.Canceled)
 	wg.Wait()

@@ -114,7 +114,7 @@ func testPodFields(s *suite) {
 	if p.UID == "" || p.Version == "" || p.Created.IsZero() || !p.Deleting.IsZero() {
 		s.Errorf("metadata: %+v", p.Meta)
 	}
-	if p.Node != s.Node || p.Grace <= 0 || len(p.Containers) == 0 || p.Annotations["note"] != "some text" || !slices.Equal(p.EmptyDirs, []string{"scratch"}) || !p.ToleratesCordon {
+	if p.Node != s.Node || p.GracePeriod <= 0 || len(p.Containers) == 0 || p.Annotations["note"] != "some text" || !slices.Equal(p.EmptyDirs, []string{"scratch"}) || !p.ToleratesCordon {
 		s.Errorf("got %+v", p)
 	}
 	if s.createPod("plain").ToleratesCordon {

@@ -140,7 +140,7 @@ func (g *Goss) fetchResults(ctx context.Context, node lifecycle.Node, target str
 		return ncn.Answer{}, newGossRequestError(ctx, target, err)
 	}
 	a, err := parseGossResponse(resp.StatusCode, body, target)
-	a.Asked = requestTimeOnServer(resp.Header, asked)
+	a.Requested = requestTimeOnServer(resp.Header, asked)
 	return a, err
 }
 

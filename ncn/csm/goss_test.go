@@ -122,7 +122,7 @@ func TestGossAnswers(t *testing.T) {
 			require.Equal(t, tt.failed, failed)
 			if err == nil {
 				require.Len(t, a.Tests, 1)
-				require.False(t, a.Asked.IsZero())
+				require.False(t, a.Requested.IsZero())
 			}
 		})
 	}
@@ -159,11 +159,11 @@ func TestGossClocks(t *testing.T) {
 		}
 		for range 10 {
 			a := serve(true)
-			require.False(t, a.Started.Before(a.Asked), "%v is not before %v", a.Started, a.Asked)
-			require.Less(t, a.Started.Sub(a.Asked), 2*time.Second)
+			require.False(t, a.Started.Before(a.Requested), "%v is not before %v", a.Started, a.Requested)
+			require.Less(t, a.Started.Sub(a.Requested), 2*time.Second)
 			time.Sleep(137 * time.Millisecond)
 		}
-		require.Equal(t, skew, serve(false).Started.Sub(serve(false).Asked).Round(10*time.Second), "without a date the clocks are taken to agree")
+		require.Equal(t, skew, serve(false).Started.Sub(serve(false).Requested).Round(10*time.Second), "without a date the clocks are taken to agree")
 	})
 }
 

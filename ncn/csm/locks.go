@@ -176,7 +176,7 @@ func (l *Locks) combineLocks(ctx context.Context, all []componentLock) (power.Lo
 	case lock.Locked:
 		lock.Remedy = fmt.Sprintf(command, "unlock", strings.Join(locked, ","))
 	case own != nil:
-		lock = power.Lock{Reserved: true, Ours: true, Since: parseTimeOrZero(own.CreationTime), Until: parseTimeOrZero(own.ExpirationTime)}
+		lock = power.Lock{Reserved: true, OwnReservation: true, Since: parseTimeOrZero(own.CreationTime), Until: parseTimeOrZero(own.ExpirationTime)}
 	}
 	return lock, nil
 }

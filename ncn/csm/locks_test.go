@@ -123,7 +123,7 @@ func newCredential(user, password string) lifecycle.Credential {
 // A reservation is the caller's own if HSM accepts the caller's key for it. Each component needs its own key.
 func TestReservationsOfOurs(t *testing.T) {
 	const dk = "x3000c0s7b0:dk:canary"
-	own := power.Lock{Reserved: true, Ours: true}
+	own := power.Lock{Reserved: true, OwnReservation: true}
 	for _, tt := range []struct {
 		name        string
 		bmc, n0     string // flags
@@ -170,7 +170,7 @@ func TestReservationsOfOurs(t *testing.T) {
 					return
 				}
 				require.Equal(t, tt.ours, cmp.Equal(own, lock), "%+v", lock)
-				require.Equal(t, tt.ours, lock.Ours)
+				require.Equal(t, tt.ours, lock.OwnReservation)
 			})
 		})
 	}

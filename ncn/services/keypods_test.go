@@ -41,7 +41,7 @@ func TestKeyPodsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newWorkerSite()
 		s.findPod("metallb-speaker-x").Phase = kube.Pending
-		err := services.WaitForKeyPods(t.Context(), s, "ncn-w001", services.WithTimeout(time.Minute-time.Millisecond), services.WithPoll(time.Second))
+		err := services.WaitForKeyPods(t.Context(), s, "ncn-w001", services.WithTimeout(time.Minute-time.Millisecond), services.WithPollInterval(time.Second))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "metallb-speaker-x")
 		require.Equal(t, 60, s.looks) // at once, then each second

@@ -13,8 +13,8 @@ import (
 // Projections records whether a worker projected content before its rebuild. Projections is a plain value, and is stored as
 // JSON.
 type Projections struct {
-	Node string `json:"node"`
-	Had  bool   `json:"had"`
+	Node         string `json:"node"`
+	WasProjector bool   `json:"had"`
 }
 
 // ReadProjections reads whether a node projects content. Had is false when the site has no such service (NotFound), or when
@@ -33,14 +33,14 @@ func readProjections(ctx context.Context, cps Projection, node string) (Projecti
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return Projections{}, err
 	}
-	return Projections{Node: node, Had: len(list) > 0}, nil
+	return Projections{Node: node, WasProjector: len(list) > 0}, nil
 }
 
 // CheckProjected reports whether all projectors on a node are running again, and why not. A node that had no projector passes.
 // Errors: Invalid (nil cps, bad name), and the errors of cps, including NotFound.
 func CheckProjected(ctx context.Context, cps Projection, p Projections) (ok bool, why string, err error) {
 	const op = "services.CheckProjected"
-	if !p.Had {
+	if !p.WasProjector {
 		return true, "", nil
 	}
 	if err := checkCPSArgs(op, cps, p.Node); err != nil {
@@ -75,7 +75,7 @@ func areProjectorsRunning(list []Projector, node string) (ok bool, why string) {
 // RestoreProjector restores the projector of a node, and waits until the projector runs. If a projector still exists, RestoreProjector only waits. If the node had no projector before, it does nothing. The deadline is 15 minutes, or [WithTimeout]. Errors: Invalid (nil cps, bad name), Timeout (names the projectors that are not running), and the errors of cps.
 func RestoreProjector(ctx context.Context, cps Projection, p Projections, opts ...Option) error {
 	const op = "services.RestoreProjector"
-	if !p.Had {
+	if !p.WasProjector {
 		return nil
 	}
 	if err := checkCPSArgs(op, cps, p.Node); err != nil {

@@ -27,7 +27,7 @@ func TestRememberProjections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			got, err := services.ReadProjections(t.Context(), &workerSite{projectors: tt.list}, "ncn-w001")
 			require.NoError(t, err)
-			require.Equal(t, services.Projections{Node: "ncn-w001", Had: tt.had}, got)
+			require.Equal(t, services.Projections{Node: "ncn-w001", WasProjector: tt.had}, got)
 		})
 	}
 	got, err := services.ReadProjections(t.Context(), &workerSite{noProjection: true}, "ncn-w001")
@@ -41,7 +41,7 @@ func TestRememberProjections(t *testing.T) {
 }
 
 func TestProjected(t *testing.T) {
-	had := services.Projections{Node: "ncn-w001", Had: true}
+	had := services.Projections{Node: "ncn-w001", WasProjector: true}
 	for name, tt := range map[string]struct {
 		list []services.Projector
 		says string
@@ -91,7 +91,7 @@ func (f *flakyProjection) Project(ctx context.Context, node string) error {
 
 // I9: a request whose answer was lost is looked at, and not sent again; one that did not arrive is.
 func TestProjectUnsure(t *testing.T) {
-	had := services.Projections{Node: "ncn-w001", Had: true}
+	had := services.Projections{Node: "ncn-w001", WasProjector: true}
 	for name, tt := range map[string]struct {
 		f     flakyProjection
 		calls int
@@ -121,7 +121,7 @@ func TestProjectNothing(t *testing.T) {
 	s := &workerSite{}
 	require.NoError(t, services.RestoreProjector(t.Context(), s, services.Projections{Node: "ncn-w001"}))
 	require.NoError(t, services.RestoreProjector(t.Context(), nil, services.Projections{}))
-	require.ErrorIs(t, services.RestoreProjector(t.Context(), nil, services.Projections{Node: "ncn-w001", Had: true}), lifecycle.Invalid)
+	require.ErrorIs(t, services.RestoreProjector(t.Context(), nil, services.Projections{Node: "ncn-w001", WasProjector: true}), lifecycle.Invalid)
 	require.Empty(t, s.asked)
 }
 
@@ -131,7 +131,7 @@ func TestProjectSlow(t *testing.T) {
 		s := &workerSite{projectors: []services.Projector{{Node: "ncn-w001", Pod: "p", State: "pending"}}}
 		s.scheduleChange(2*time.Minute, func() { s.projectors[0].State = "running" })
 		start := time.Now()
-		require.NoError(t, services.RestoreProjector(t.Context(), s, services.Projections{Node: "ncn-w001", Had: true}))
+		require.NoError(t, services.RestoreProjector(t.Context(), s, services.Projections{Node: "ncn-w001", WasProjector: true}))
 		require.GreaterOrEqual(t, time.Since(start), 2*time.Minute)
 		require.Empty(t, s.asked)
 	})

@@ -53,8 +53,8 @@ type options struct {
 // WithTimeout sets how long a check waits for its condition. Default: 15 minutes. Values of 0 or less are ignored.
 func WithTimeout(d time.Duration) Option { return func(o *options) { o.timeout = max(d, 0) } }
 
-// WithPoll sets the polling interval. Default: 5 seconds. Values of 0 or less are ignored.
-func WithPoll(d time.Duration) Option { return func(o *options) { o.poll = max(d, 0) } }
+// WithPollInterval sets the polling interval. Default: 5 seconds. Values of 0 or less are ignored.
+func WithPollInterval(d time.Duration) Option { return func(o *options) { o.poll = max(d, 0) } }
 
 func newOptions(opts []Option) options {
 	var o options
@@ -64,7 +64,7 @@ func newOptions(opts []Option) options {
 	return o
 }
 
-// Defaults of [WithTimeout] and [WithPoll].
+// Defaults of [WithTimeout] and [WithPollInterval].
 const (
 	checkTimeout = 15 * time.Minute
 	checkPoll    = 5 * time.Second

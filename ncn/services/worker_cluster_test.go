@@ -36,7 +36,7 @@ func TestWorldHolds(t *testing.T) {
 		w, worker := newClusterWorker(t)
 		p, err := runPreRebuildChecks(t.Context(), worker, services.WithTimeout(time.Minute))
 		require.NoError(t, err)
-		require.Equal(t, services.Projections{Node: "ncn-w001", Had: true}, p)
+		require.Equal(t, services.Projections{Node: "ncn-w001", WasProjector: true}, p)
 		images, err := services.NexusImages(t.Context(), w.Kube())
 		require.NoError(t, err)
 		for _, name := range []string{"ncn-w002", "ncn-w003"} {
@@ -152,7 +152,7 @@ func TestWorldLosesPower(t *testing.T) {
 
 // After a rebuild the projector is put back, and what is not up yet is named.
 func TestWorldAfter(t *testing.T) {
-	had := services.Projections{Node: "ncn-w001", Had: true}
+	had := services.Projections{Node: "ncn-w001", WasProjector: true}
 	synctest.Test(t, func(t *testing.T) {
 		w, worker := newClusterWorker(t)
 		w.SetProjector("ncn-w001", "")

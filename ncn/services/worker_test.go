@@ -303,7 +303,7 @@ func TestPreRebuild(t *testing.T) {
 	s, w := newWorkerSite()
 	p, err := runPreRebuildChecks(t.Context(), w)
 	require.NoError(t, err)
-	require.Empty(t, cmp.Diff(services.Projections{Node: "ncn-w001", Had: true}, p))
+	require.Empty(t, cmp.Diff(services.Projections{Node: "ncn-w001", WasProjector: true}, p))
 	require.Empty(t, cmp.Diff(map[string][]string{
 		"ncn-w002": {workerImage, workerSidecar}, "ncn-w003": {workerImage, workerSidecar},
 	}, s.pulled))
@@ -348,7 +348,7 @@ func TestPreRebuildSteps(t *testing.T) {
 				p, err := runPreRebuildChecks(t.Context(), w, services.WithTimeout(time.Minute))
 				if tt.kind == "" {
 					require.NoError(t, err)
-					require.False(t, p.Had)
+					require.False(t, p.WasProjector)
 					return
 				}
 				var e *lifecycle.Error
@@ -391,16 +391,16 @@ func TestPostRebuild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, w := newWorkerSite()
 		s.projectors = nil
-		require.NoError(t, runPostRebuildChecks(t.Context(), w, services.Projections{Node: "ncn-w001", Had: true}))
+		require.NoError(t, runPostRebuildChecks(t.Context(), w, services.Projections{Node: "ncn-w001", WasProjector: true}))
 		require.Equal(t, []string{"ncn-w001"}, s.asked)
 
-		require.NoError(t, runPostRebuildChecks(t.Context(), w, services.Projections{Node: "ncn-w001", Had: true}))
+		require.NoError(t, runPostRebuildChecks(t.Context(), w, services.Projections{Node: "ncn-w001", WasProjector: true}))
 		require.Equal(t, []string{"ncn-w001"}, s.asked, "asked again")
 	})
 }
 
 func TestPostRebuildSteps(t *testing.T) {
-	had := services.Projections{Node: "ncn-w001", Had: true}
+	had := services.Projections{Node: "ncn-w001", WasProjector: true}
 	for name, tt := range map[string]struct {
 		spoil func(*workerSite, *rebuiltWorker)
 		step  string

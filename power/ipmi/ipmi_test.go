@@ -128,7 +128,7 @@ func TestConformance(t *testing.T) {
 			require.NoError(t, err)
 			defer silent.Close()
 			powertest.Run(t, powertest.Harness{
-				Controller: r.ctl, BMC: r.bmc, UUID: uuid, Poll: time.Millisecond, Wait: 2 * time.Second,
+				Controller: r.ctl, BMC: r.bmc, UUID: uuid, PollInterval: time.Millisecond, Timeout: 2 * time.Second,
 				UnreachableBMC: power.BMC{Name: name, Host: silent.LocalAddr().String()},
 			})
 			opened, closed := r.eventsOfKind(fakebmc.SessionOpened), r.eventsOfKind(fakebmc.SessionClosed)

@@ -21,8 +21,8 @@ type Harness struct {
 	BMC            power.BMC
 	UUID           string        // the machine's SMBIOS UUID, which the BMC must report; empty accepts any UUID, or none
 	UnreachableBMC power.BMC     // an address that does not answer; without Host, that test is skipped
-	Wait           time.Duration // time limit for the effect of a command; default: 10 s
-	Poll           time.Duration // polling interval; default: 10 ms
+	Timeout        time.Duration // time limit for the effect of a command; default: 10 s
+	PollInterval   time.Duration // polling interval; default: 10 ms
 
 	NoCycle      bool // ActionCycle is refused (the BMC does not implement it)
 	CycleTurnsOn bool // ActionCycle turns on a machine that is off, instead of refusing
@@ -37,11 +37,11 @@ type Harness struct {
 // Run tests h.Controller. After Run, the machine is on and has no boot override.
 func Run(tb TB, h Harness) {
 	tb.Helper()
-	if h.Wait == 0 {
-		h.Wait = 10 * time.Second
+	if h.Timeout == 0 {
+		h.Timeout = 10 * time.Second
 	}
-	if h.Poll == 0 {
-		h.Poll = 10 * time.Millisecond
+	if h.PollInterval == 0 {
+		h.PollInterval = 10 * time.Millisecond
 	}
 	s := suite{TB: tb, Harness: h}
 	s.testInvalidArguments()
@@ -72,8 +72,8 @@ type suite struct {
 func (s suite) mustReadState() power.State {
 	s.Helper()
 	got, err := s.Controller.State(s.Context(), s.BMC)
-	for end := time.Now().Add(s.Wait); lifecycle.KindOf(err) == lifecycle.Unavailable && time.Now().Before(end); {
-		time.Sleep(s.Poll)
+	for end := time.Now().Add(s.Timeout); lifecycle.KindOf(err) == lifecycle.Unavailable && time.Now().Before(end); {
+		time.Sleep(s.PollInterval)
 		got, err = s.Controller.State(s.Context(), s.BMC)
 	}
 	if err != nil {
@@ -96,9 +96,9 @@ func (s suite) mustSendAction(a power.Action) {
 // waitForKnownState waits for a state.
 func (s suite) waitForState(want power.State, after string) {
 	s.Helper()
-	for end := time.Now().Add(s.Wait); s.mustReadState() != want; time.Sleep(s.Poll) {
+	for end := time.Now().Add(s.Timeout); s.mustReadState() != want; time.Sleep(s.PollInterval) {
 		if time.Now().After(end) {
-			s.Fatalf("the machine is not %s within %v after %s", want, s.Wait, after)
+			s.Fatalf("the machine is not %s within %v after %s", want, s.Timeout, after)
 		}
 	}
 }
@@ -224,7 +224,7 @@ func (s suite) assertBootRoundTrip(want power.Boot) {
 	want.EFI = want.EFI && !s.LosesEFI
 	want.Persistent = s.OnlyPersist || want.Persistent && !s.LosesPersist
 	var got power.Boot
-	for end := time.Now().Add(s.Wait); ; time.Sleep(s.Poll) {
+	for end := time.Now().Add(s.Timeout); ; time.Sleep(s.PollInterval) {
 		var err error
 		if got, err = s.Controller.Boot(s.Context(), s.BMC); err != nil {
 			s.Errorf("Boot after SetBoot(%v): %v", want, err)
@@ -278,8 +278,8 @@ func (s suite) testConcurrentReads() {
 func (s suite) testPowerFunctions() {
 	s.Helper()
 	wait := []power.Option{
-		power.WithTimeout(10 * s.Wait), // a function may send several commands, and wait a retry interval after each
-		power.WithPollInterval(s.Poll, 10*s.Poll), power.WithRetryInterval(s.Wait / 4), power.WithSettleTime(s.Poll),
+		power.WithTimeout(10 * s.Timeout), // a function may send several commands, and wait a retry interval after each
+		power.WithPollInterval(s.PollInterval, 10*s.PollInterval), power.WithRetryInterval(s.Timeout / 4), power.WithSettleTime(s.PollInterval),
 	}
 	boot := power.Boot{Device: power.PXE, EFI: !s.LosesEFI}
 	for _, step := range []struct {
@@ -315,7 +315,7 @@ func (s suite) checkSetBoot(b power.Boot, wait []power.Option) error {
 // testUnreachableBMC queries an address that does not answer. The calls must end by themselves, or with the context at the latest.
 func (s suite) testUnreachableBMC() {
 	s.Helper()
-	ctx, cancel := context.WithTimeout(s.Context(), s.Wait)
+	ctx, cancel := context.WithTimeout(s.Context(), s.Timeout)
 	defer cancel()
 	_, err := s.Controller.State(ctx, s.UnreachableBMC)
 	s.assertKind("State where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)

@@ -349,7 +349,7 @@ func TestTogether(t *testing.T) {
 		require.NoError(t, err)
 		defer srv.Close()
 		second := redirectingController{ipmi.New(ipmi.Config{Credentials: r.vault}), srv.Addr()}
-		powertest.Run(t, powertest.Harness{Controller: power.Fallback(r.ctl, second), BMC: r.bmc, Poll: time.Millisecond, Wait: time.Second})
+		powertest.Run(t, powertest.Harness{Controller: power.Fallback(r.ctl, second), BMC: r.bmc, PollInterval: time.Millisecond, Timeout: time.Second})
 	})
 }
 

@@ -170,7 +170,7 @@ func TestConformance(t *testing.T) {
 			defer silent.Close()
 			h := tt.known
 			h.UUID = uuid
-			h.Controller, h.BMC, h.Poll, h.Wait = r.ctl, r.bmc, time.Millisecond, time.Second
+			h.Controller, h.BMC, h.PollInterval, h.Timeout = r.ctl, r.bmc, time.Millisecond, time.Second
 			if tt.name == "obeys" {
 				h.UnreachableBMC = power.BMC{Name: name, Host: silent.Addr().String()}
 			}

@@ -45,7 +45,7 @@ func newBootFixture(t *testing.T) *serverFixture {
 	require.NoError(t, err)
 	rpm.AddFile(rpmpack.RPMFile{Name: "/etc/kit", Body: []byte("kit\n"), Mode: 0o644})
 	require.NoError(t, rpm.Write(&packed))
-	hash, err := passhash.Make(lifecycle.NewSecret("correct horse"))
+	hash, err := passhash.Hash(lifecycle.NewSecret("correct horse"))
 	require.NoError(t, err)
 	for name, text := range map[string]string{
 		"nodes/nodes.yaml": "nodes:\n" +

@@ -170,7 +170,7 @@ func TestGeneratedClientSendsTheFlows(t *testing.T) {
 			states, err := e.Site.NodeStates(context.Background(), "ncn-m002", "ncn-w001", "ncn-w002")
 			assert.NoError(t, err)
 			for _, node := range states {
-				assert.Contains(t, node.Runs, "0.1.110", node.Node)
+				assert.Contains(t, node.RunningImage, "0.1.110", node.Node)
 				assert.Equal(t, "ready", node.Kubernetes, node.Node)
 			}
 			for _, node := range e.world.Compute().Nodes() {

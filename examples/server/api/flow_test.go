@@ -89,7 +89,7 @@ func TestClientHangsUp(t *testing.T) {
 	require.ErrorIs(t, err, context.DeadlineExceeded)
 	again := r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/reboot", "")
 	require.Equal(t, 200, again.code, again.body)
-	events, err := lab.ReadWire(l.WireFile())
+	events, err := lab.ReadEvents(l.EventsFile())
 	require.NoError(t, err)
 	boots := 0
 	for _, e := range events {

@@ -48,7 +48,7 @@ func startLabWithSecrets(t *testing.T) *lab.Lab {
 
 // readWireEvents returns what the lab has seen up to now.
 func (r *serverFixture) readWireEvents() []lab.Event {
-	events, _ := lab.ReadWire(r.lab.WireFile()) // a check misses its request then
+	events, _ := lab.ReadEvents(r.lab.EventsFile()) // a check misses its request then
 	return events
 }
 

@@ -167,7 +167,7 @@ func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, e
 		if err != nil {
 			return nil, lifecycle.WrapHost(err, n.Name)
 		}
-		if bss.Armed(entry) {
+		if bss.IsArmed(entry) {
 			count++
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"strings"
 )
 
-// Busy returns the seconds that the machine's cores have worked since it started, for all programs together. 0 means unknown.
-func Busy() float64 {
+// BusySeconds returns the seconds that the machine's cores have worked since it started, for all programs together. 0 means unknown.
+func BusySeconds() float64 {
 	text, _ := os.ReadFile("/proc/stat")
 	line, _, _ := strings.Cut(string(text), "\n")
 	var sum float64

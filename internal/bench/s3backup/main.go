@@ -84,12 +84,12 @@ func runBackup(o request) (a result, err error) {
 	store := s3store.New(s3store.Config{
 		Endpoint: o.Endpoint, Bucket: o.Bucket, PathStyle: true, PlainHTTP: true, Credentials: o,
 	})
-	idle := cores.Busy()
-	put, err := putAlone(ctx, store, "/"+o.Path)
+	idle := cores.BusySeconds()
+	put, err := timePut(ctx, store, "/"+o.Path)
 	if err != nil {
 		return a, err
 	}
-	began, busy := time.Now(), cores.Busy()
+	began, busy := time.Now(), cores.BusySeconds()
 	info := backup.Info{Host: "ncn-w001", Run: fmt.Sprintf("bench-%d", os.Getpid()), Created: began}
 	prefix := backup.Prefix(info.Host, began, info.Run)
 	m, err := backup.Create(ctx, store, prefix, info, func(ctx context.Context, tar io.Writer) ([]string, error) {
@@ -101,7 +101,7 @@ func runBackup(o request) (a result, err error) {
 	if err != nil {
 		return a, err
 	}
-	created, worked := time.Now(), cores.Busy()
+	created, worked := time.Now(), cores.BusySeconds()
 	if _, err := backup.Verify(ctx, store, prefix); err != nil {
 		return a, err
 	}
@@ -113,8 +113,8 @@ func runBackup(o request) (a result, err error) {
 	return a, errors.Join(err, backup.Remove(ctx, store, prefix))
 }
 
-// putAlone stores the files of a directory as one object, and returns how long that takes.
-func putAlone(ctx context.Context, store backup.Store, dir string) (seconds float64, err error) {
+// timePut stores the files of a directory as one object, and returns how long that takes.
+func timePut(ctx context.Context, store backup.Store, dir string) (seconds float64, err error) {
 	names, err := filepath.Glob(dir + "/*")
 	if err != nil {
 		return 0, err

@@ -32,7 +32,7 @@ func (b BMC) Address() power.BMC {
 // powerOptions returns options that report the progress of a power operation to the run's observers.
 func (b BMC) powerOptions(ctx context.Context) []power.Option {
 	opts := []power.Option{power.WithProgress(func(what, why string) { lifecycle.NotifyWaiting(ctx, what, why) })}
-	if poll := b.Machine.Poll; poll > 0 {
+	if poll := b.Machine.SitePollInterval; poll > 0 {
 		opts = append(opts, power.WithPollInterval(poll, poll))
 	}
 	return opts
@@ -58,7 +58,7 @@ func (b BMC) IsOff(ctx context.Context) (bool, error) {
 
 // CheckPermitted refuses a BMC that is locked.
 func (b BMC) CheckPermitted(ctx context.Context) error {
-	return power.Permitted(ctx, b.Power, b.Address())
+	return power.CheckPermitted(ctx, b.Power, b.Address())
 }
 
 func (b BMC) turnOn(ctx context.Context) error {

@@ -70,7 +70,7 @@ func (r ReturnGate) CanBoot(ctx context.Context) error {
 	id, unreachable := r.Params.Machine.Inspect(ctx)
 	next.Down = unreachable != nil
 	switch {
-	case r.AllowErase && bss.Armed(next.Entry) && id.Wiped == "":
+	case r.AllowErase && bss.IsArmed(next.Entry) && id.Wiped == "":
 		return r.canInstall(ctx, next)
 	case !next.Down && id.Wiped == "":
 		return gate.CanReturn(ctx, next)
@@ -89,7 +89,7 @@ func (r ReturnGate) readNextBoot(ctx context.Context) (b gate.NetworkBoot, err e
 			out, err := m.Exec.Run(ctx, from, machine.Command("ncn.http-status", machine.PrefixWithCount(urls)...))
 			return strings.Fields(string(out.Stdout)), err
 		},
-		Offers: func(ctx context.Context, node lifecycle.Node, what string) (bool, error) {
+		HasBootSource: func(ctx context.Context, node lifecycle.Node, what string) (bool, error) {
 			return m.Peer(node).HasResource(ctx, what)
 		},
 		RunningImage: func(ctx context.Context, node lifecycle.Node) (string, error) {

@@ -21,8 +21,8 @@ type Params struct {
 	// Image and GlobalData are the values that SetStep writes. Both may be nil.
 	Image      *bss.Image
 	GlobalData map[string]any
-	// Arms tells a dry run that the plan may arm the node before it disarms the node.
-	Arms bool
+	// MayArm tells a dry run that the plan may arm the node before it disarms the node.
+	MayArm bool
 }
 
 // System is the system that a node runs. The zero System is that of a node that does not answer.
@@ -116,8 +116,8 @@ func (p Params) DisarmStep(id string) lifecycle.Step {
 		Help:    "Run the operation disarm before anybody boots the node.",
 		Done: func(ctx context.Context) (bool, error) {
 			e, err := p.BSS.Get(ctx, node.XName)
-			armsFirst := lifecycle.InDryRun(ctx) && p.Arms
-			return err == nil && !bss.Armed(e) && !armsFirst, err
+			armsFirst := lifecycle.InDryRun(ctx) && p.MayArm
+			return err == nil && !bss.IsArmed(e) && !armsFirst, err
 		},
 		Do: func(ctx context.Context) error {
 			return bss.Disarm(ctx, p.BSS, node.XName)
@@ -130,7 +130,7 @@ func (p Params) CheckArmed(ctx context.Context) error {
 	for try := 1; ; try++ { // BSS may return a stale entry
 		e, err := p.BSS.Get(ctx, p.Machine.Node.XName)
 		switch {
-		case err != nil || bss.Armed(e):
+		case err != nil || bss.IsArmed(e):
 			return err
 		case try == 6:
 			return lifecycle.Precondition.Errorf(
@@ -157,7 +157,7 @@ func (p Params) CheckKeepsSystem(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case bss.Armed(e):
+	case bss.IsArmed(e):
 		return refuse("the node is armed (metal.no-wipe is not 1), and would erase its disks at its next boot; disarm it (operation disarm)")
 	case ResetsOverlay(e.Params):
 		return refuse("its next boot would empty its file systems, because %s is set; remove the parameter (operation post-rebuild does)", resetOverlay)

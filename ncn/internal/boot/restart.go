@@ -22,11 +22,11 @@ const shutdownTimeout = 5 * time.Minute
 // Restart turns a node off and on, and waits for its boot. A boot that installs nothing needs only
 // Machine and Timeout for the wait.
 type Restart struct {
-	Machine machine.Machine
-	BMC     BMC
-	BSS     bss.API
-	Settle  time.Duration // minimum time between off and on
-	Timeout time.Duration // limit of each wait
+	Machine    machine.Machine
+	BMC        BMC
+	BSS        bss.API
+	SettleTime time.Duration // minimum time between off and on
+	Timeout    time.Duration // limit of each wait
 
 	// MayCutPower is called if the system has ignored the request to shut down, and still serves.
 	MayCutPower step.Check
@@ -88,7 +88,7 @@ func (r *Restart) turnOff(ctx context.Context, opts ...power.Option) error {
 	if id, err := r.Machine.Inspect(ctx); err == nil && id.XName == r.Machine.Node.XName {
 		r.seen.uuid, r.seen.boot = id.UUID, id.Boot
 	}
-	opts = append(append(r.BMC.powerOptions(ctx), power.WithSettleTime(r.Settle)), opts...)
+	opts = append(append(r.BMC.powerOptions(ctx), power.WithSettleTime(r.SettleTime)), opts...)
 	for range 3 { // a BMC may report off too early
 		if err := power.TurnOff(ctx, r.BMC.Power, bmc, opts...); err != nil {
 			return err

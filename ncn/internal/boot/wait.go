@@ -91,7 +91,7 @@ func (r *Restart) FinalHostKeySteps() []lifecycle.Step {
 			if !step.Succeeded(ctx, "power-on") || step.Succeeded(ctx, "host-key") {
 				return nil
 			}
-			if !step.HasGivenUp(ctx, "boot-script", "boot", "host-key") {
+			if !step.HasFailedPermanently(ctx, "boot-script", "boot", "host-key") {
 				return r.waitForNewBoot(ctx, 2*r.Timeout, r.storeHostKey) // for the boot script, and for the boot
 			}
 			// The run has waited already, and reports the problem. A repair needs the key, even if
@@ -164,7 +164,7 @@ func (r *Restart) checkSystem(_ context.Context, id machine.Identity) error {
 		return lifecycle.Precondition.Errorf(
 			"the node booted its old system instead of a new installation%s", advice)
 	}
-	if r.MustErase && !bss.Armed(bss.Entry{Params: id.CmdLine}) && !ResetsOverlay(id.CmdLine) {
+	if r.MustErase && !bss.IsArmed(bss.Entry{Params: id.CmdLine}) && !ResetsOverlay(id.CmdLine) {
 		return lifecycle.Precondition.Errorf("the node booted with parameters that keep its old system; rebuild it again")
 	}
 	if image := ImageOf(id.CmdLine); r.Image != "" && image != r.Image {

@@ -131,7 +131,7 @@ func (d Destroyer) CleanupStep() lifecycle.Step {
 		ID: "osds-cleanup", Effect: lifecycle.Idempotent, Summary: "mark " + d.Host.Destroyed.String() + " in again if they were not destroyed",
 		Help: "Run ceph osd in for the OSDs of the node.",
 		Do: func(ctx context.Context) error {
-			if !step.WasAttempted(ctx, "osds-drain") || d.Host.systemMayBeGone(ctx) {
+			if !step.WasAttempted(ctx, "osds-drain") || d.Host.mayBeErased(ctx) {
 				return nil
 			}
 			return d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "in", d.Host.Destroyed.In)

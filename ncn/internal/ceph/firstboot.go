@@ -34,7 +34,7 @@ func (f FirstBoot) CheckNotArmed(ctx context.Context) error {
 		return nil
 	}
 	e, err := f.BSS.Get(ctx, f.Node.XName)
-	if err == nil && bss.Armed(e) {
+	if err == nil && bss.IsArmed(e) {
 		return lifecycle.Precondition.Errorf(
 			"its next boot would destroy its OSDs, because metal.no-wipe is not 1: disarm it (operation disarm)")
 	}

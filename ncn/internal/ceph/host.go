@@ -168,7 +168,7 @@ func (h Host) WipeCleanupStep() lifecycle.Step {
 
 func (h Host) startCeph(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
-	if err != nil || h.systemMayBeGone(ctx) || id.Wiped != "" || h.LacksFiles {
+	if err != nil || h.mayBeErased(ctx) || id.Wiped != "" || h.LacksFiles {
 		advice := "continue the job, or rebuild the node"
 		if osds := h.Destroyed; osds != nil && len(osds.In) > 0 && !step.Succeeded(ctx, "osds-purge") {
 			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(formatIDs(osds.In), " ")
@@ -178,8 +178,8 @@ func (h Host) startCeph(ctx context.Context) error {
 	return h.Machine.RunScript(ctx, "ncn.ceph-service", "enable")
 }
 
-// systemMayBeGone reports whether the node's installation may be gone.
-func (h Host) systemMayBeGone(ctx context.Context) bool {
+// mayBeErased reports whether the node's installation may be gone.
+func (h Host) mayBeErased(ctx context.Context) bool {
 	return step.Succeeded(ctx, "wipe") || h.Destroyed != nil && step.WasAttempted(ctx, "power-on")
 }
 

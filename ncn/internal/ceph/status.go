@@ -4,14 +4,14 @@ import "strings"
 
 // HostStatus is the health of a Ceph cluster, and the state of one host's monitor and OSDs.
 type HostStatus struct {
-	Healthy  bool   // the cluster reports HEALTH_OK
-	Blamed   bool   // a health check names the host or one of its OSDs
-	Crashed  bool   // Ceph warns of crash reports
-	OKToStop bool   // the cluster stays available without the host
-	NoOut    bool   // the host has the flag noout
-	Up       bool   // the host's monitor and all its OSDs run
-	OSDs     int    // number of the host's OSDs
-	Summary  string // one line for people
+	Healthy       bool   // the cluster reports HEALTH_OK
+	InHealthCheck bool   // a health check names the host or one of its OSDs
+	Crashed       bool   // Ceph warns of crash reports
+	OKToStop      bool   // the cluster stays available without the host
+	NoOut         bool   // the host has the flag noout
+	Up            bool   // the host's monitor and all its OSDs run
+	OSDs          int    // number of the host's OSDs
+	Summary       string // one line for people
 }
 
 // parseHostStatus reads the output of the script ceph-status.sh. Missing lines count as false.
@@ -20,13 +20,13 @@ func parseHostStatus(out string) HostStatus {
 	health, rest, _ := strings.Cut(out, "\nosds")
 	osds, _, _ := strings.Cut(rest, "\n")
 	return HostStatus{
-		Healthy:  strings.HasPrefix(out, "health HEALTH_OK"),
-		Blamed:   hasLine("blamed"),
-		Crashed:  hasLine("crashed"),
-		OKToStop: hasLine("stoppable"),
-		NoOut:    hasLine("noout"),
-		Up:       hasLine("up"),
-		OSDs:     len(strings.Fields(osds)),
-		Summary:  strings.ReplaceAll(strings.TrimSpace(health), "\n    ", ": "),
+		Healthy:       strings.HasPrefix(out, "health HEALTH_OK"),
+		InHealthCheck: hasLine("blamed"),
+		Crashed:       hasLine("crashed"),
+		OKToStop:      hasLine("stoppable"),
+		NoOut:         hasLine("noout"),
+		Up:            hasLine("up"),
+		OSDs:          len(strings.Fields(osds)),
+		Summary:       strings.ReplaceAll(strings.TrimSpace(health), "\n    ", ": "),
 	}
 }

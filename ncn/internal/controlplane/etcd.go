@@ -297,7 +297,7 @@ func (e Etcd) CleanupStep(gates gate.Cluster, mayBeErased func(context.Context) 
 				return err
 			}
 			if !mayBeErased(ctx) {
-				if err := e.joinAgain(ctx); err != nil {
+				if err := e.rejoinEtcd(ctx); err != nil {
 					return err
 				}
 			}
@@ -310,8 +310,8 @@ func (e Etcd) CleanupStep(gates gate.Cluster, mayBeErased func(context.Context) 
 	}
 }
 
-// joinAgain starts etcd on a node that still runs its old system.
-func (e Etcd) joinAgain(ctx context.Context) error {
+// rejoinEtcd starts etcd on a node that still runs its old system.
+func (e Etcd) rejoinEtcd(ctx context.Context) error {
 	if err := e.Machine.CheckSameBoot(ctx); err != nil {
 		return err
 	}

@@ -96,7 +96,7 @@ func (f FirstMaster) checkCandidate(ctx context.Context, master lifecycle.Node) 
 	if err != nil {
 		return err
 	}
-	if bss.Armed(e) || boot.ResetsOverlay(e.Params) {
+	if bss.IsArmed(e) || boot.ResetsOverlay(e.Params) {
 		return lifecycle.Precondition.Errorf("the master %s would be reinstalled at its next boot", master.Name)
 	}
 	return f.CheckInService(ctx, master)

@@ -189,7 +189,7 @@ func (w Wiper) buildScriptInput(digest string, victims []Disk) string {
 // waitForCompletion waits until the wipe has ended, and returns its error.
 func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 	dead, look := false, w.statusPoller(token)
-	return lifecycle.Wait(ctx, "the wipe on "+w.Machine.Node.Name, cmp.Or(w.Machine.Poll, time.Second), wipeTimeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, "the wipe on "+w.Machine.Node.Name, cmp.Or(w.Machine.SitePollInterval, time.Second), wipeTimeout, func(ctx context.Context) (bool, string, error) {
 		l, err := look(ctx)
 		if err != nil {
 			return false, "", err

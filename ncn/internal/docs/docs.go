@@ -102,7 +102,7 @@ func (i Installer) installWithRetry(ctx context.Context) error {
 			return lifecycle.Timeout.Errorf(
 				"rpm did not install %s, %d times %v apart: %s; find the program that holds rpm's lock on the node, such as a configuration run or zypper", i.File.NEVRA, maxTries, retryInterval, why)
 		}
-		if err := step.Sleep(ctx, min(retryInterval, cmp.Or(i.Machine.Poll, retryInterval))); err != nil {
+		if err := step.Sleep(ctx, min(retryInterval, cmp.Or(i.Machine.SitePollInterval, retryInterval))); err != nil {
 			return err
 		}
 	}

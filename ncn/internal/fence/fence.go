@@ -80,9 +80,9 @@ func (f fencedPower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) 
 	return f.Controller.SetBoot(ctx, b, boot)
 }
 
-// Permitted implements [power.Permitter] where the controller does.
-func (f fencedPower) Permitted(ctx context.Context, b power.BMC) error {
-	return power.Permitted(ctx, f.Controller, b)
+// CheckPermitted implements [power.Permitter] where the controller does.
+func (f fencedPower) CheckPermitted(ctx context.Context, b power.BMC) error {
+	return power.CheckPermitted(ctx, f.Controller, b)
 }
 
 // SystemUUID implements [power.Identifier] where the controller does.

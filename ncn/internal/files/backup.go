@@ -29,8 +29,8 @@ type Backup struct {
 	Record  Record      // of the new backup
 	// Source names the files that the plan restores: Prefix, another backup, None or Current.
 	Source string
-	// IsChosen means that the caller has named Source.
-	IsChosen bool
+	// HasExplicitSource means that the caller has named Source.
+	HasExplicitSource bool
 	// Installs means that the restore is for an installation that lacks its files.
 	Installs bool
 	// Prune removes older backups, once the new one is verified.
@@ -61,7 +61,7 @@ func contentsOf(node lifecycle.Node) backupContents {
 				"root/.config/sat/sat.toml", "root/.config/sat/tokens", "root/.config/sat/s3_access_key",
 				"root/.config/sat/s3_secret_key", "var/log/cray/sat/sat.log", EncryptionKeys, "root/docs-csm-latest.noarch.rpm",
 			},
-			options: []backup.Option{backup.AllowEmpty(), backup.LinksTo("/" + EncryptionKeys)},
+			options: []backup.Option{backup.AllowEmpty(), backup.AllowLinksTo("/" + EncryptionKeys)},
 		}
 		if node.Name == M001 {
 			const lan = "etc/sysconfig/network/ifcfg-lan0"
@@ -73,17 +73,17 @@ func contentsOf(node lifecycle.Node) backupContents {
 	case lifecycle.Storage:
 		return backupContents{
 			paths: []string{"etc/ceph", "var/lib/ceph"}, required: []string{"etc/ceph", "var/lib/ceph"},
-			options: []backup.Option{backup.LinksTo("/dev", "/etc/ceph", "/var/lib/ceph")},
+			options: []backup.Option{backup.AllowLinksTo("/dev", "/etc/ceph", "/var/lib/ceph")},
 		}
 	}
 	// Unknown role: accept the archives of all roles.
-	return backupContents{options: append(OptionsOf(lifecycle.Node{Role: lifecycle.Storage}), backup.LinksTo("/"+EncryptionKeys))}
+	return backupContents{options: append(OptionsOf(lifecycle.Node{Role: lifecycle.Storage}), backup.AllowLinksTo("/"+EncryptionKeys))}
 }
 
 // OptionsOf returns the limits and required paths of the archives of a node's role.
 func OptionsOf(node lifecycle.Node) []backup.Option {
 	c := contentsOf(node)
-	return append(c.options, backup.Require(c.required...))
+	return append(c.options, backup.RequirePaths(c.required...))
 }
 
 // backupPaths returns the paths to back up, those of the role and the caller's, relative to /.

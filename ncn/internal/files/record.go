@@ -46,8 +46,8 @@ type Record struct {
 	Image    *bss.Image `json:"image,omitempty"`    // the image that the node last ran in service
 	Rollback *bss.Image `json:"rollback,omitempty"` // the image before the last image change
 
-	Kube     kube.NodeSnapshot `json:"kube,omitzero"`
-	Projects bool              `json:"projects,omitempty"` // the node projected content (CPS)
+	Kube         kube.NodeSnapshot `json:"kube,omitzero"`
+	WasProjector bool              `json:"projects,omitempty"` // the node projected content (CPS)
 	// Runs are the run that last erased the node, and the run whose cordon it took over.
 	Runs []string   `json:"runs,omitempty"`
 	OSDs *ceph.OSDs `json:"osds,omitempty"` // the OSDs that the last rebuild destroyed
@@ -87,9 +87,9 @@ func (s State) Prefixes() (all []string) {
 	return all
 }
 
-// NextTime returns the time for the prefix of a new backup. The prefixes give the order of the
+// NextBackupTime returns the time for the prefix of a new backup. The prefixes give the order of the
 // backups, so the time is later than all others, whatever the clocks say.
-func NextTime(all []backup.Summary, now time.Time) time.Time {
+func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 	if len(all) > 0 && now.Before(all[0].Time.Add(time.Second)) {
 		return all[0].Time.Add(time.Second)
 	}

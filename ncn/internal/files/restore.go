@@ -104,7 +104,7 @@ func (f Backup) restoreStep() lifecycle.Step {
 
 // mayKeepVolumes reports whether files that a storage node has kept take precedence over the backup.
 func (f Backup) mayKeepVolumes() bool {
-	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.hasArchive() && !f.IsChosen
+	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.hasArchive() && !f.HasExplicitSource
 }
 
 // hasKeptVolumes reports whether a new installation has the files of Ceph's daemons already, because no
@@ -195,7 +195,7 @@ func (f Backup) saveReplaced(ctx context.Context, m backup.Manifest) error {
 		return err
 	}
 	f.Info.Run, f.Record.Source = f.Info.Run+".replaced", f.Source
-	f.Prefix = backup.Prefix(f.Machine.Node.Name, NextTime(all, f.Info.Created), f.Info.Run)
+	f.Prefix = backup.Prefix(f.Machine.Node.Name, NextBackupTime(all, f.Info.Created), f.Info.Run)
 	lifecycle.SetStepMessage(ctx, "the replaced files are in "+f.Prefix)
 	return f.createAndVerify(ctx, unsaved)
 }
@@ -341,7 +341,7 @@ func summarizeChanges(m backup.Manifest, had map[string]fileStat) string {
 		sums[path] = f.sum
 	}
 	n := map[backup.Effect]int{}
-	for _, c := range backup.Changes(m, sums) {
+	for _, c := range backup.RestoreChanges(m, sums) {
 		n[c.Effect]++
 	}
 	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", n[backup.Added], n[backup.Replaced], n[backup.Unchanged])

@@ -237,7 +237,7 @@ func newRestoreFixture(t *testing.T, box toolbox) *restoreFixture {
 	r := &restoreFixture{tree: tr, box: box, was: was}
 	r.backup = Backup{
 		Machine: machine.Machine{Node: node, Exec: r.newRunner(0)}, Store: dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
-		Options: append(OptionsOf(node), backup.LinksTo(tr.pathOf("ssh"))),
+		Options: append(OptionsOf(node), backup.AllowLinksTo(tr.pathOf("ssh"))),
 	}
 	r.backUp(t)
 

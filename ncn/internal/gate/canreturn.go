@@ -35,8 +35,8 @@ type NetworkBoot struct {
 	Head func(ctx context.Context, from lifecycle.Node, urls []string) ([]string, error)
 	// RunningImage returns the path of the root file system that a node has booted.
 	RunningImage func(ctx context.Context, node lifecycle.Node) (string, error)
-	// Offers reports whether a node has a file or service that other nodes need to boot.
-	Offers func(ctx context.Context, node lifecycle.Node, what string) (bool, error)
+	// HasBootSource reports whether a node has a file or service that other nodes need to boot.
+	HasBootSource func(ctx context.Context, node lifecycle.Node, what string) (bool, error)
 }
 
 // CanReturn refuses a boot that cannot succeed (I16), and changes nothing. No check depends on the
@@ -197,7 +197,7 @@ func (b NetworkBoot) checkEncryption(ctx context.Context) error {
 	if !b.Installs || b.Down || b.Node.Role != lifecycle.Master || !strings.HasPrefix(b.Entry.Kernel, "s3://boot-images/k8s/") {
 		return nil
 	}
-	encrypted, err := b.Offers(ctx, b.Node, "encryption-keys")
+	encrypted, err := b.HasBootSource(ctx, b.Node, "encryption-keys")
 	if encrypted {
 		return newReturnError(lifecycle.Precondition, "an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first")
 	}
@@ -213,7 +213,7 @@ func (b NetworkBoot) checkBalancer(ctx context.Context) error {
 		if n.Role != lifecycle.Storage {
 			continue
 		}
-		if ok, _ := b.Offers(ctx, n, machine.S3Balancer); ok {
+		if ok, _ := b.HasBootSource(ctx, n, machine.S3Balancer); ok {
 			return nil
 		}
 	}
@@ -241,7 +241,7 @@ func (b NetworkBoot) checkSourceNodes(ctx context.Context) error {
 		if !needed {
 			continue
 		}
-		ok, err := b.Offers(ctx, n, file)
+		ok, err := b.HasBootSource(ctx, n, file)
 		why := "is erased or lacks " + file
 		if err != nil {
 			why = "does not answer (" + err.Error() + ")"

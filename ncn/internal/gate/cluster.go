@@ -34,12 +34,12 @@ type Cluster struct {
 	Interruptible bool
 	// Drain tells which pods may stay on a node.
 	Drain []kube.Option
-	// Poll is the polling interval of waits.
-	Poll     time.Duration
-	Timeouts step.Timeouts
-	// Steady is the time for which a node must stay on one boot. A restart that a script or a BMC has
+	// PollInterval is the polling interval of waits.
+	PollInterval time.Duration
+	Timeouts     step.Timeouts
+	// MinUptime is the time for which a node must stay on one boot. A restart that a script or a BMC has
 	// accepted may begin seconds later.
-	Steady time.Duration
+	MinUptime time.Duration
 }
 
 // Machine is a node's own report of its state.
@@ -88,7 +88,7 @@ func IsTemporary(err error) bool {
 // Wait calls check until it returns nil, or an error that is not temporary. The Timeout error names
 // the last blocker.
 func (c Cluster) Wait(ctx context.Context, what string, timeout time.Duration, check func(context.Context) error) error {
-	return lifecycle.Wait(ctx, what, c.Poll, timeout, func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, what, c.PollInterval, timeout, func(ctx context.Context) (bool, string, error) {
 		err := check(ctx)
 		if IsTemporary(err) && c.Interruptible {
 			return false, err.Error(), lifecycle.SafePoint(ctx)

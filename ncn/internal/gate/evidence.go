@@ -66,7 +66,7 @@ func (c Cluster) CheckInService(ctx context.Context, master lifecycle.Node) erro
 func (c Cluster) checkMember(ctx context.Context, master lifecycle.Node, n kube.Node) error {
 	members, err := c.listMembers(ctx, []lifecycle.Node{master}, map[string]kube.Node{n.Name: n})
 	if m := findMember(members, master.Name); err == nil && !m.Healthy {
-		return newTemporaryBlocker("%s is not healthy in etcd: %s", master.Name, m.Why)
+		return newTemporaryBlocker("%s is not healthy in etcd: %s", master.Name, m.Reason)
 	}
 	return err
 }
@@ -94,15 +94,15 @@ func (c Cluster) listMembers(ctx context.Context, masters []lifecycle.Node, node
 	var members []etcd.Member
 	for i, name := range slices.Compact(names) {
 		m := etcd.Member{ID: uint64(i + 1), Name: name, Peer: name}
-		m.Healthy, m.Why = nodes[name].Ready()
+		m.Healthy, m.Reason = nodes[name].Ready()
 		for _, pod := range pods.Pods {
 			if ready, _ := pod.Ready(); pod.Node == name && !ready && m.Healthy {
-				m.Healthy, m.Why = false, "the pod "+pod.Name+" is not ready"
+				m.Healthy, m.Reason = false, "the pod "+pod.Name+" is not ready"
 			}
 		}
 		if at := slices.IndexFunc(masters, func(n lifecycle.Node) bool { return n.Name == name }); at >= 0 && m.Healthy {
 			if machine, err := c.Inspect(ctx, masters[at]); err != nil || machine.EtcdStopped {
-				m.Healthy, m.Why = false, "the node does not answer, or etcd.service does not run"
+				m.Healthy, m.Reason = false, "the node does not answer, or etcd.service does not run"
 			}
 		}
 		members = append(members, m)
@@ -115,7 +115,7 @@ func findMember(members []etcd.Member, name string) etcd.Member {
 	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); at >= 0 {
 		return members[at]
 	}
-	return etcd.Member{Why: "no started member has its name"}
+	return etcd.Member{Reason: "no started member has its name"}
 }
 
 // checkSameNode refuses a master or worker whose machine is not the one behind its Node. A drain of

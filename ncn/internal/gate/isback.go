@@ -20,14 +20,14 @@ func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 	return c.checkServing(ctx, node, m)
 }
 
-// WaitUp waits until the node answers, and has stayed on one boot for the time Steady.
+// WaitUp waits until the node answers, and has stayed on one boot for MinUptime.
 func (c Cluster) WaitUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
 	return c.Wait(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
 		if _, err := boot.observeBoot(ctx, c, node); err != nil {
 			return err
 		}
-		return boot.checkSteady(c.Steady)
+		return boot.checkSteady(c.MinUptime)
 	})
 }
 
@@ -41,7 +41,7 @@ func (c Cluster) WaitBack(ctx context.Context, node lifecycle.Node, timeout time
 			err = boot.checkHeartbeat(ctx, c.Kube, node.Name)
 		}
 		if err == nil {
-			err = boot.checkSteady(c.Steady)
+			err = boot.checkSteady(c.MinUptime)
 		}
 		if err != nil {
 			return err

@@ -173,9 +173,9 @@ func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers
 	return nil
 }
 
-// MayBegin is CanSpare for the start of work on a node. Ceph must also be healthy, unless the
+// CheckCanStart is CanSpare for the start of work on a node. Ceph must also be healthy, unless the
 // storage node itself is the cause, because the node will count as back only with a healthy Ceph.
-func (c Cluster) MayBegin(ctx context.Context, node lifecycle.Node) error {
+func (c Cluster) CheckCanStart(ctx context.Context, node lifecycle.Node) error {
 	if err := c.CanSpare(ctx, node); err != nil || node.Role != lifecycle.Storage {
 		return err
 	}
@@ -184,7 +184,7 @@ func (c Cluster) MayBegin(ctx context.Context, node lifecycle.Node) error {
 		return err
 	}
 	unhealthy := newTemporaryBlocker("Ceph is not healthy (%s); see ceph health detail", status.Summary)
-	if !status.Blamed {
+	if !status.InHealthCheck {
 		return unhealthy
 	}
 	peers, err := c.listPeers(ctx, node)

@@ -89,7 +89,7 @@ func (o Outage) CheckHealthCommand(ctx context.Context) error {
 
 // WaitForCapacity waits until the cluster can do without the node, whatever the blocker.
 func (o Outage) WaitForCapacity(ctx context.Context) error {
-	return lifecycle.Wait(ctx, o.DescribeCapacityWait(), o.Cluster.Poll, o.Cluster.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
+	return lifecycle.Wait(ctx, o.DescribeCapacityWait(), o.Cluster.PollInterval, o.Cluster.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
 		err := o.CanSpare(ctx)
 		if errors.As(err, new(*Blocker)) {
 			return false, err.Error(), lifecycle.SafePoint(ctx)
@@ -124,12 +124,12 @@ func (o Outage) CanSpareStep() lifecycle.Step {
 		Help:    "Bring back the node that the reason names.",
 		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) { // shows what the run would wait for
-				return o.Cluster.MayBegin(ctx, o.Node)
+				return o.Cluster.CheckCanStart(ctx, o.Node)
 			}
 			return nil
 		},
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout, o.Cluster.MayBegin)
+			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout, o.Cluster.CheckCanStart)
 		},
 	}
 }
@@ -241,11 +241,11 @@ func (o Outage) UncordonStep(leftBy string) lifecycle.Step {
 		Summary: "undo this run's cordon of " + o.Node.Name + ", if the node is back",
 		Help:    "Check Kubernetes, then run the operation uncordon.",
 		Do: func(ctx context.Context) error {
-			if !o.MayTakePods(ctx) {
+			if !o.IsSafeToUncordon(ctx) {
 				lifecycle.SetStepMessage(ctx, o.Node.Name+" stays cordoned, because it is not back; repair the node, and uncordon it")
 				return ctx.Err()
 			}
-			opts := []kube.Option{kube.WithTimeout(step.SettleTimeout), kube.WithPollInterval(o.Cluster.Poll)}
+			opts := []kube.Option{kube.WithTimeout(step.SettleTimeout), kube.WithPollInterval(o.Cluster.PollInterval)}
 			err := kube.Uncordon(ctx, o.Cluster.Kube, o.Node.Name, opts...)
 			if err == nil && leftBy != "" && step.Succeeded(ctx, stepIsBack) {
 				err = kube.Uncordon(ctx, o.Cluster.Kube, o.Node.Name, append(opts, kube.WithOwner(leftBy))...)
@@ -255,8 +255,8 @@ func (o Outage) UncordonStep(leftBy string) lifecycle.Step {
 	}
 }
 
-// MayTakePods reports, at the end of a run, whether the node never went down, or is back.
-func (o Outage) MayTakePods(ctx context.Context) bool {
+// IsSafeToUncordon reports, at the end of a run, whether the node never went down, or is back.
+func (o Outage) IsSafeToUncordon(ctx context.Context) bool {
 	switch {
 	case step.Succeeded(ctx, stepIsBack), !step.Succeeded(ctx, stepMayGoDown):
 		return true
@@ -265,7 +265,7 @@ func (o Outage) MayTakePods(ctx context.Context) bool {
 	}
 	timeout := o.BackTimeout
 	if step.Succeeded(ctx, "boot") || step.WasAttempted(ctx, stepIsBack) { // no boot is left to wait for
-		timeout = min(timeout, 90*time.Second+o.Cluster.Steady)
+		timeout = min(timeout, 90*time.Second+o.Cluster.MinUptime)
 	}
 	return o.Cluster.WaitBack(ctx, o.Node, timeout) == nil
 }

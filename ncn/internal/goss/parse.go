@@ -15,9 +15,9 @@ import (
 // Answer is the result of one run of a suite.
 type Answer struct {
 	Tests []Test
-	// Asked is the time of the request, and Started the time of the first test, both by the node's own clock. If Started is
-	// before Asked, the answer is from a cache. A zero Started means unknown: goss before 0.4 has no times.
-	Asked, Started time.Time
+	// Requested is the time of the request, and Started the time of the first test, both by the node's own clock. If Started is
+	// before Requested, the answer is from a cache. A zero Started means unknown: goss before 0.4 has no times.
+	Requested, Started time.Time
 }
 
 // Test is the result of one test of a suite.
@@ -27,7 +27,7 @@ type Test struct {
 	Passed   bool          `json:"passed"`            // false for a skipped test too
 	Skipped  bool          `json:"skipped,omitempty"` // the test was not run
 	Message  string        `json:"message,omitempty"` // of a failed test: the observation, in one line of at most 500 bytes
-	Took     time.Duration `json:"took"`              // nanoseconds
+	Duration time.Duration `json:"took"`              // nanoseconds
 }
 
 // Failed reports whether the test was run and did not pass.
@@ -137,7 +137,7 @@ func (r gossResult) toTest(clean func(string) string) Test {
 			parts = append(parts, part)
 		}
 	}
-	t := Test{Title: printable.Line(clean(r.Title), maxTitle), Resource: printable.Line(strings.Join(parts, ": "), maxResource), Took: max(0, r.Duration)}
+	t := Test{Title: printable.Line(clean(r.Title), maxTitle), Resource: printable.Line(strings.Join(parts, ": "), maxResource), Duration: max(0, r.Duration)}
 	if t.Title == "" {
 		t.Title = t.Resource
 	}

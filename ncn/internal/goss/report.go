@@ -35,9 +35,9 @@ func (r *Report) Passed() bool {
 
 // Suite is the result of one suite.
 type Suite struct {
-	Name  string `json:"name"`
-	Asked int    `json:"asked"` // number of requests
-	Tests []Test `json:"tests"` // of the last answer
+	Name     string `json:"name"`
+	Requests int    `json:"asked"` // number of requests
+	Tests    []Test `json:"tests"` // of the last answer
 	// Err tells why the last answer does not count, such as a [StaleError], or why there is none. Problem is its text.
 	Err     error  `json:"-"`
 	Problem string `json:"problem,omitempty"`
@@ -53,8 +53,8 @@ func (s Suite) isStale() bool { return errors.As(s.Err, new(*StaleError)) }
 
 // ValidationError is the cause of a failed validation. It unwraps to the Err of each suite.
 type ValidationError struct {
-	Report *Report
-	For    time.Duration // time of the retries; 0 for a single request
+	Report     *Report
+	RetriedFor time.Duration // time of the retries; 0 for a single request
 }
 
 // Error names the tests that failed, at most five of them, and the suites that did not answer.
@@ -79,8 +79,8 @@ func (e *ValidationError) Error() string {
 	if total == 0 {
 		head = "no test was run"
 	}
-	if e.For > 0 {
-		head += fmt.Sprintf(", retried for %v", e.For)
+	if e.RetriedFor > 0 {
+		head += fmt.Sprintf(", retried for %v", e.RetriedFor)
 	}
 	return head + ": " + strings.Join(parts, "; ") + "; repair the node, and validate it again"
 }

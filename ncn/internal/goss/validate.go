@@ -35,7 +35,7 @@ type Validator struct {
 	Credentials lifecycle.Credentials // may be nil
 	Kube        kube.API              // may be nil
 	Suites      []string              // default: those of the node's role that have a transport
-	Window      time.Duration         // in which failed suites are retried; 0 runs each once
+	RetryWindow time.Duration         // in which failed suites are retried; 0 runs each once
 	Report      []func(*Report)
 	// Waiver returns the reason for ignoring the failure of a test, or "".
 	Waiver func(title string) string
@@ -74,7 +74,7 @@ func (c Validator) CheckTransports(context.Context) error {
 // Step returns the step "validate".
 func (c Validator) Step() lifecycle.Step {
 	return lifecycle.Step{
-		ID: "validate", Effect: lifecycle.Read, Timeout: c.Window + suiteTimeout,
+		ID: "validate", Effect: lifecycle.Read, Timeout: c.RetryWindow + suiteTimeout,
 		Summary: "run the tests of " + c.Machine.Node.Name + " until they pass: " + strings.Join(c.suiteNames(), ", "),
 		Help:    "Repair what the failed tests name, then run the operation validate.",
 		Do:      c.validate,
@@ -111,7 +111,7 @@ type validation struct {
 }
 
 func (v *validation) run(ctx context.Context) error {
-	window := v.config.Window
+	window := v.config.RetryWindow
 	var err error
 	if window == 0 {
 		err = lifecycle.Wait(ctx, v.report.Host+" to run its tests again", time.Second, gossCache, func(ctx context.Context) (bool, string, error) {
@@ -119,7 +119,7 @@ func (v *validation) run(ctx context.Context) error {
 			return !slices.ContainsFunc(v.report.Suites, Suite.isStale), why, err
 		})
 	} else {
-		err = lifecycle.Wait(ctx, v.report.Host+" to pass its tests", cmp.Or(v.config.Machine.Poll, validatePoll), window, v.runFailedSuites)
+		err = lifecycle.Wait(ctx, v.report.Host+" to pass its tests", cmp.Or(v.config.Machine.SitePollInterval, validatePoll), window, v.runFailedSuites)
 	}
 	if err != nil && (lifecycle.KindOf(err) != lifecycle.Timeout || ctx.Err() != nil) {
 		return err
@@ -127,14 +127,14 @@ func (v *validation) run(ctx context.Context) error {
 	if v.report.Passed() {
 		return nil
 	}
-	return lifecycle.Wrap(&lifecycle.Error{Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.report, For: window}}, "ncn.Validate", v.report.Host)
+	return lifecycle.Wrap(&lifecycle.Error{Kind: lifecycle.Timeout, Err: &ValidationError{Report: &v.report, RetriedFor: window}}, "ncn.Validate", v.report.Host)
 }
 
 // runFailedSuites runs the suites that have not passed yet.
 func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, err error) {
 	for i := range v.report.Suites {
 		s := &v.report.Suites[i]
-		if s.Asked > 0 && (s.hasPassed() || v.config.Window == 0 && !s.isStale()) {
+		if s.Requests > 0 && (s.hasPassed() || v.config.RetryWindow == 0 && !s.isStale()) {
 			continue
 		}
 		if err := lifecycle.SafePoint(ctx); err != nil {
@@ -152,7 +152,7 @@ func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, 
 func (v *validation) updateSuite(ctx context.Context, s *Suite) error {
 	within, cancel := context.WithTimeout(ctx, suiteTimeout)
 	defer cancel()
-	if s.Asked == 0 { // a node that does not answer takes minutes
+	if s.Requests == 0 { // a node that does not answer takes minutes
 		lifecycle.NotifyWaiting(ctx, "the suite "+s.Name, "")
 	}
 	answer, err := v.fetchAnswer(within, s.Name)
@@ -162,7 +162,7 @@ func (v *validation) updateSuite(ctx context.Context, s *Suite) error {
 	if err != nil && ctx.Err() != nil {
 		return err // keep the earlier result
 	}
-	s.Asked++
+	s.Requests++
 	if err != nil {
 		s.Err, s.Tests = err, []Test{}
 		if isTemporary(err) {
@@ -235,14 +235,14 @@ func isTemporary(err error) bool {
 // checkNotStale refuses an answer that is older than the first request, or that repeats the test run of the previous answer. A cached answer that is newer than the first request is accepted.
 func (v *validation) checkNotStale(suite string, a Answer) error {
 	before, asked := v.before[suite]
-	if !asked || a.Asked.Before(before.Asked) { // the node's clock was set back
-		before.Asked = a.Asked
+	if !asked || a.Requested.Before(before.Requested) { // the node's clock was set back
+		before.Requested = a.Requested
 	}
-	since := before.Asked
+	since := before.Requested
 	if a.Started.Equal(before.Started) {
-		since = a.Asked
+		since = a.Requested
 	}
-	v.before[suite] = Answer{Asked: before.Asked, Started: a.Started}
+	v.before[suite] = Answer{Requested: before.Requested, Started: a.Started}
 	if a.Started.IsZero() || !a.Started.Before(since) {
 		return nil
 	}

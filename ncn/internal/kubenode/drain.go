@@ -142,7 +142,7 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	}
 	n, err := d.Node.API.Node(ctx, d.Outage.Node.Name)
 	by := kube.CordonedBy(n)
-	if err == nil && n.Unschedulable && by != step.RunID(ctx) && (by == "" || by != d.Node.LeftBy) && !d.Node.Memory.Cordoned {
+	if err == nil && n.Unschedulable && by != step.RunID(ctx) && (by == "" || by != d.Node.CordonedByRun) && !d.Node.Snapshot.Cordoned {
 		err = lifecycle.Precondition.Errorf(
 			"somebody cordoned the node after the plan was made, and the cordon would be lost; ask why, and make a new plan")
 	}
@@ -153,7 +153,7 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 func (d Drain) checkPrediction(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
 	p, err := d.Predict(ctx)
 	switch {
-	case errors.Is(err, lifecycle.NotFound) && d.Node.Memory.UID == "":
+	case errors.Is(err, lifecycle.NotFound) && d.Node.Snapshot.UID == "":
 		return true, nil
 	case errors.Is(err, lifecycle.NotFound):
 		return false, lifecycle.Precondition.Errorf("the node was in Kubernetes when the plan was made, and is not any more; " +

@@ -20,10 +20,10 @@ const undoTimeout = 30 * time.Second
 
 // Node is a node in Kubernetes.
 type Node struct {
-	API     kube.API
-	Machine machine.Machine   // its Exec may be nil
-	Memory  kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
-	LeftBy  string            // the ended run whose cordon this plan takes over, or ""
+	API           kube.API
+	Machine       machine.Machine   // its Exec may be nil
+	Snapshot      kube.NodeSnapshot // the node's state to restore; without a UID if it was not in Kubernetes
+	CordonedByRun string            // the ended run whose cordon this plan takes over, or ""
 	// HasEnded reports whether a run is known to have ended.
 	HasEnded func(ctx context.Context, run string) bool
 	// IsBack checks that the node is back in service. It is nil if the site cannot run commands on the node.
@@ -35,8 +35,8 @@ type Node struct {
 }
 
 func (n Node) kubeOptions(more ...kube.Option) []kube.Option {
-	if n.Machine.Poll > 0 {
-		return append(more, kube.WithPollInterval(n.Machine.Poll))
+	if n.Machine.SitePollInterval > 0 {
+		return append(more, kube.WithPollInterval(n.Machine.SitePollInterval))
 	}
 	return more
 }
@@ -52,9 +52,9 @@ func HasLostLabels(now, had kube.NodeSnapshot) bool {
 
 // stateToRestore returns Memory, always with the node's name and rejoinedKey.
 func (n Node) stateToRestore() kube.NodeSnapshot {
-	m := n.Memory
+	m := n.Snapshot
 	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
-	maps.Copy(m.Annotations, n.Memory.Annotations)
+	maps.Copy(m.Annotations, n.Snapshot.Annotations)
 	return m
 }
 
@@ -65,14 +65,14 @@ func (n Node) RemoveStep() lifecycle.Step {
 		ID: "remove", Effect: lifecycle.Idempotent, Summary: "remove " + name + " from Kubernetes, while it is off",
 		Help: "Check that the BMC reports the node off, and that no machine answers at its address.",
 		Done: func(ctx context.Context) (bool, error) {
-			if n.Memory.UID == "" {
+			if n.Snapshot.UID == "" {
 				return true, nil
 			}
 			now, err := n.API.Node(ctx, name)
 			if errors.Is(err, lifecycle.NotFound) {
 				return true, nil
 			}
-			return err == nil && now.UID != n.Memory.UID, err
+			return err == nil && now.UID != n.Snapshot.UID, err
 		},
 		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) {
@@ -84,7 +84,7 @@ func (n Node) RemoveStep() lifecycle.Step {
 			return step.All(n.MayRemove)(ctx)
 		},
 		Do: func(ctx context.Context) error {
-			return kube.RemoveNode(ctx, n.API, n.Memory, n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))...)
+			return kube.RemoveNode(ctx, n.API, n.Snapshot, n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))...)
 		},
 	}
 }
@@ -158,7 +158,7 @@ func (n Node) UncordonLeftoverStep() lifecycle.Step {
 		Help: "Check Kubernetes, then run the operation uncordon.",
 		Do: func(ctx context.Context) error {
 			now, err := n.API.Node(ctx, name)
-			if by := kube.CordonedBy(now); err != nil || by == "" || by != n.LeftBy && !n.HasEnded(ctx, by) {
+			if by := kube.CordonedBy(now); err != nil || by == "" || by != n.CordonedByRun && !n.HasEnded(ctx, by) {
 				return err
 			}
 			return kube.Uncordon(ctx, n.API, name, n.kubeOptions(kube.AnyOwner())...)
@@ -179,7 +179,7 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 			if isWiped && (!step.Succeeded(ctx, "restore") || !step.Succeeded(ctx, "rejoin")) {
 				return n.keepCordoned(ctx)
 			}
-			if isWiped && !o.MayTakePods(ctx) { // the new Node has registered without a cordon
+			if isWiped && !o.IsSafeToUncordon(ctx) { // the new Node has registered without a cordon
 				lifecycle.SetStepMessage(ctx, name+" is cordoned, because it is not back; repair the node, and uncordon it")
 				return kube.Cordon(ctx, n.API, name, n.kubeOptions()...)
 			}
@@ -219,7 +219,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 		why = "it has not rejoined; repair it, and run the operation post-rebuild-kube"
 	}
 	lifecycle.SetStepMessage(ctx, node+" stays cordoned: "+why)
-	if now.UID == n.Memory.UID { // the Node from before the erasing
+	if now.UID == n.Snapshot.UID { // the Node from before the erasing
 		return nil
 	}
 	// Labels and taints need no ready node. The next plan restores what is still missing.
@@ -229,7 +229,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 
 // mayBeBooting reports whether the run has turned the node on, and has not given up waiting for it.
 func (n Node) mayBeBooting(ctx context.Context) bool {
-	if !step.WasAttempted(ctx, "power-on") || step.HasGivenUp(ctx, "boot-script", "boot", "host-key", "rejoin") {
+	if !step.WasAttempted(ctx, "power-on") || step.HasFailedPermanently(ctx, "boot-script", "boot", "host-key", "rejoin") {
 		return false
 	}
 	off, _ := n.IsOff(ctx)
@@ -243,7 +243,7 @@ func (n Node) uncordonUnlessErased(ctx context.Context, mayBeErased func(context
 		return nil
 	case err != nil:
 		return err
-	case now.UID == n.Memory.UID && kube.CordonedBy(now) == step.RunID(ctx) && mayBeErased(ctx):
+	case now.UID == n.Snapshot.UID && kube.CordonedBy(now) == step.RunID(ctx) && mayBeErased(ctx):
 		lifecycle.SetStepMessage(ctx, name+" stays cordoned: the erasing began, and the node has not come back; rebuild it")
 		return nil
 	}

@@ -42,7 +42,7 @@ func (s Services) newWorker() services.Worker {
 func (s Services) waitOptions() []services.Option {
 	m := s.Machine
 	return []services.Option{
-		services.WithPoll(m.Poll), services.WithTimeout(m.Timeouts.Services), services.IgnoreFaultsOf(m.Node.Name),
+		services.WithPollInterval(m.SitePollInterval), services.WithTimeout(m.Timeouts.Services), services.IgnoreFaultsOf(m.Node.Name),
 	}
 }
 
@@ -124,14 +124,14 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 	var steps []lifecycle.Step
 	if s.UsesCPS {
 		summary := "nothing: " + node.Name + " projected no content"
-		if s.Projections.Had {
+		if s.Projections.WasProjector {
 			summary = "let " + node.Name + " project content again"
 		}
 		steps = append(steps, lifecycle.Step{
 			ID: "projection", Effect: lifecycle.Idempotent, Timeout: s.stepTimeout(), Summary: summary,
 			Help: "Check the pods of CPS, then run the operation post-rebuild-kube.",
 			Done: func(ctx context.Context) (bool, error) {
-				if lifecycle.InDryRun(ctx) && s.Projections.Had {
+				if lifecycle.InDryRun(ctx) && s.Projections.WasProjector {
 					return false, nil
 				}
 				ok, _, err := services.CheckProjected(ctx, s.CPS, s.Projections)

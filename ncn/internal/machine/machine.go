@@ -19,17 +19,17 @@ type Machine struct {
 	Exec lifecycle.Runner
 	// UUID is the DMI UUID, and BootID the kernel's boot ID. Both are empty if planning did not ask.
 	UUID, BootID string
-	// Poll is the site's polling interval; 0 means the default of each wait.
-	Poll     time.Duration
-	Timeouts step.Timeouts
+	// SitePollInterval is the site's polling interval; 0 means the default of each wait.
+	SitePollInterval time.Duration
+	Timeouts         step.Timeouts
 }
 
 // PollInterval returns the polling interval of most waits.
-func (m Machine) PollInterval() time.Duration { return cmp.Or(m.Poll, step.DefaultPoll) }
+func (m Machine) PollInterval() time.Duration { return cmp.Or(m.SitePollInterval, step.DefaultPoll) }
 
 // Peer returns another node that the same runner reaches.
 func (m Machine) Peer(node lifecycle.Node) Machine {
-	return Machine{Node: node, Exec: m.Exec, Poll: m.Poll, Timeouts: m.Timeouts}
+	return Machine{Node: node, Exec: m.Exec, SitePollInterval: m.SitePollInterval, Timeouts: m.Timeouts}
 }
 
 // Run runs a command, and adds advice to its error.

@@ -29,14 +29,14 @@ const (
 
 // Facts are the features that add steps to a plan. The journal keeps them as JSON.
 type Facts struct {
-	DVS          bool `json:"dvs,omitempty"`          // the worker projects file systems by DVS
-	ISCSI        bool `json:"iscsi,omitempty"`        // the worker is an iSCSI target
-	ISCSIClients bool `json:"iscsiClients,omitempty"` // the target has sessions, or does not answer
-	Prechecks    bool `json:"prechecks,omitempty"`    // the worker has prechecks_for_worker_reboots
-	ImageCleanup bool `json:"imageCleanup,omitempty"` // the storage node has cleanup-live-images.sh
-	DocsOnMaster bool `json:"docsOnMaster,omitempty"` // a master has docs-csm in /root, or the node's backup has
-	Cilium       bool `json:"cilium,omitempty"`       // the cluster's network is Cilium's
-	IsOut        bool `json:"isOut,omitempty"`        // the node is dead or half rebuilt, and serves nobody
+	DVS            bool `json:"dvs,omitempty"`          // the worker projects file systems by DVS
+	ISCSI          bool `json:"iscsi,omitempty"`        // the worker is an iSCSI target
+	ISCSIClients   bool `json:"iscsiClients,omitempty"` // the target has sessions, or does not answer
+	Prechecks      bool `json:"prechecks,omitempty"`    // the worker has prechecks_for_worker_reboots
+	ImageCleanup   bool `json:"imageCleanup,omitempty"` // the storage node has cleanup-live-images.sh
+	DocsOnMaster   bool `json:"docsOnMaster,omitempty"` // a master has docs-csm in /root, or the node's backup has
+	Cilium         bool `json:"cilium,omitempty"`       // the cluster's network is Cilium's
+	IsOutOfService bool `json:"isOut,omitempty"`        // the node is dead or half rebuilt, and serves nobody
 }
 
 // Node is a node that goes out of service, at a site with BSS.
@@ -53,19 +53,19 @@ type Node struct {
 	// SavedLabels are those of the Node before an unfinished rebuild.
 	SavedLabels map[string]string
 
-	Erases         bool
-	InUpgrade      bool
-	Width          int    // how many workers the job takes out at once
-	Running, Next  string // paths of the images; "" means unknown
-	HasDocsPackage bool   // the caller has named one
-	RenewsSessions bool   // the site has a command for the iSCSI clients
+	Erases                  bool
+	InUpgrade               bool
+	MaxConcurrent           int    // how many workers the job takes out at once
+	RunningImage, NextImage string // paths of the images; "" means unknown
+	HasDocsPackage          bool   // the caller has named one
+	RenewsSessions          bool   // the site has a command for the iSCSI clients
 }
 
-// Detect reads the facts, given Facts.IsOut. A node that is out has no clients, and none of its scripts
+// Detect reads the facts, given Facts.IsOutOfService. A node that is out has no clients, and none of its scripts
 // is run before the outage.
 func (n Node) Detect(ctx context.Context) (f Facts, err error) {
 	role, answers := n.Machine.Node.Role, n.Machine.BootID != ""
-	f.IsOut = n.Facts.IsOut
+	f.IsOutOfService = n.Facts.IsOutOfService
 	if role == lifecycle.Master {
 		if n.Erases && !n.HasDocsPackage {
 			source, _ := n.Machine.FindMaster(ctx, n.Inventory, docs.HasPackage) // checkDocs reports a failure
@@ -75,17 +75,17 @@ func (n Node) Detect(ctx context.Context) (f Facts, err error) {
 	}
 	var own machine.Features
 	if answers && (role == lifecycle.Worker || n.Erases) {
-		if own, err = n.Machine.Features(ctx); err != nil && !f.IsOut {
+		if own, err = n.Machine.Features(ctx); err != nil && !f.IsOutOfService {
 			return f, err
 		}
 	}
 	if role == lifecycle.Storage {
-		f.ImageCleanup = !f.IsOut && own.Has(machine.ImageCleanup)
+		f.ImageCleanup = !f.IsOutOfService && own.Has(machine.ImageCleanup)
 		return f, ctx.Err()
 	}
 	labels, err := n.readLabels(ctx)
 	f.ISCSI = labels["iscsi"] == "sbps" || n.SavedLabels["iscsi"] == "sbps" || own.Has(machine.ISCSITarget)
-	if f.IsOut {
+	if f.IsOutOfService {
 		return f, err
 	}
 	f.DVS, f.Prechecks = own.Has(machine.DVS), own.Has(machine.Prechecks)
@@ -108,8 +108,8 @@ func UsesCilium(ctx context.Context, api bss.API) (bool, error) {
 	return cni == "cilium", err
 }
 
-// CheckHold refuses a node that the site has excluded with a label of CSM's upgrade framework.
-func (n Node) CheckHold(ctx context.Context) error {
+// CheckNotExcluded refuses a node that the site has excluded with a label of CSM's upgrade framework.
+func (n Node) CheckNotExcluded(ctx context.Context) error {
 	if n.Machine.Node.Role == lifecycle.Storage {
 		return nil
 	}
@@ -133,7 +133,7 @@ func (n Node) CheckPrerequisites(ctx context.Context) (all error) {
 		check   step.Check
 	}{
 		{CheckDVS, n.Facts.DVS, n.checkDVSCapacity},
-		{CheckISCSITargets, n.Facts.ISCSI && !n.Facts.IsOut, n.checkISCSICapacity},
+		{CheckISCSITargets, n.Facts.ISCSI && !n.Facts.IsOutOfService, n.checkISCSICapacity},
 		{CheckISCSISessions, n.Erases && n.Facts.ISCSIClients, n.checkSessions},
 		{CheckHooks, n.Erases && role == lifecycle.Worker, n.checkHooks},
 		{CheckImageRole, n.Erases && role != lifecycle.Storage, n.checkImageRole},

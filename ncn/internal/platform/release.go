@@ -66,14 +66,14 @@ func BaseImage(ctx context.Context, lookUp NameLookup, image string) (string, er
 // checkImageRole refuses a new image that was customized for the other role. Only the image of workers
 // has their drivers (docs-csm 1.4 to 1.6, prepare_images.md).
 func (n Node) checkImageRole(ctx context.Context) error {
-	if n.Next == n.Running {
+	if n.NextImage == n.RunningImage {
 		return nil
 	}
 	role, other := n.Machine.Node.Role, lifecycle.Master
 	if role == lifecycle.Master {
 		other = lifecycle.Worker
 	}
-	name, err := readImageName(ctx, n.ImageName, n.Next)
+	name, err := readImageName(ctx, n.ImageName, n.NextImage)
 	if strings.HasPrefix(name, string(other)+"-") {
 		return lifecycle.Precondition.Errorf("the image %.200s is for %ss; give the image for %ss "+
 			"(an upgrade takes both: image and workerImage)", name, other, role)
@@ -85,10 +85,10 @@ func (n Node) checkImageRole(ctx context.Context) error {
 // the cluster. They record that since CSM 1.5. Since 1.6, the services come before the nodes.
 // The scripts run on ncn-m001, and their records are lost with its system.
 func (n Node) checkReleasePrepared(ctx context.Context) error {
-	if n.Next == n.Running || n.Facts.IsOut && n.Machine.Node.Name == files.M001 {
+	if n.NextImage == n.RunningImage || n.Facts.IsOutOfService && n.Machine.Node.Name == files.M001 {
 		return nil
 	}
-	next, err := n.readRelease(ctx, n.Next)
+	next, err := n.readRelease(ctx, n.NextImage)
 	if err != nil || next < 5 {
 		return err
 	}
@@ -142,10 +142,10 @@ func (n Node) checkNoUpgradeMarker(ctx context.Context) error {
 
 // checkEtcdOperator refuses an image whose Kubernetes cannot run the old operator of etcd.
 func (n Node) checkEtcdOperator(ctx context.Context) error {
-	if n.Next == n.Running {
+	if n.NextImage == n.RunningImage {
 		return nil
 	}
-	if next, err := n.readRelease(ctx, n.Next); err != nil || next < 5 {
+	if next, err := n.readRelease(ctx, n.NextImage); err != nil || next < 5 {
 		return err
 	}
 	clusters, err := n.listObjects(ctx, kube.ObjectQuery{
@@ -203,7 +203,7 @@ func (n Node) checkSpireScript(ctx context.Context) error {
 // checkCephImages refuses an image of CSM 1.4 or later while Ceph's images are only in the registries
 // of the storage nodes (docs-csm 1.4, Stage_0_Prerequisites.md).
 func (n Node) checkCephImages(ctx context.Context) error {
-	if !strings.HasPrefix(n.Next, boot.NewImages) || strings.HasPrefix(n.Next, boot.NewImages+"ceph/") {
+	if !strings.HasPrefix(n.NextImage, boot.NewImages) || strings.HasPrefix(n.NextImage, boot.NewImages+"ceph/") {
 		return nil
 	}
 	images, err := n.Ceph.ListImages(ctx, n.Machine.Node.Name)

@@ -18,11 +18,11 @@ import (
 const minServers = 2
 
 func (n Node) checkDVSCapacity(ctx context.Context) error {
-	return n.checkServers(ctx, machine.DVS, n.Width)
+	return n.checkServers(ctx, machine.DVS, n.MaxConcurrent)
 }
 
 func (n Node) checkISCSICapacity(ctx context.Context) error {
-	return n.checkServers(ctx, machine.ISCSITarget, n.Width)
+	return n.checkServers(ctx, machine.ISCSITarget, n.MaxConcurrent)
 }
 
 // checkServers refuses unless minServers stay while width workers are out.
@@ -64,7 +64,7 @@ func (n Node) countServers(ctx context.Context, feature string) (serving, busy i
 		features, _ := n.Machine.Peer(peer).Features(ctx) // a worker that does not answer does not count
 		serves := features.Has(feature)
 		if serves && feature == machine.DVS && n.CPS != nil {
-			serves, _, err = services.CheckProjected(ctx, n.CPS, services.Projections{Node: peer.Name, Had: true})
+			serves, _, err = services.CheckProjected(ctx, n.CPS, services.Projections{Node: peer.Name, WasProjector: true})
 			if errors.Is(err, lifecycle.NotFound) { // the site has DVS without CPS
 				serves = true
 			} else if err != nil {
@@ -152,7 +152,7 @@ func (n Node) AfterDrainSteps() []lifecycle.Step {
 	if n.Facts.DVS && !n.IsWaived(CheckDVS) {
 		features = append(features, machine.DVS)
 	}
-	if n.Facts.ISCSI && !n.Facts.IsOut && !n.IsWaived(CheckISCSITargets) {
+	if n.Facts.ISCSI && !n.Facts.IsOutOfService && !n.IsWaived(CheckISCSITargets) {
 		features = append(features, machine.ISCSITarget)
 	}
 	if len(features) == 0 {

@@ -77,8 +77,8 @@ func Failed(ctx context.Context, steps ...string) bool {
 	})
 }
 
-// HasGivenUp reports whether one of the steps has timed out, or has refused the node's state. After other failures, such as an outage of a service, a boot may still be under way.
-func HasGivenUp(ctx context.Context, steps ...string) bool {
+// HasFailedPermanently reports whether one of the steps has timed out, or has refused the node's state. After other failures, such as an outage of a service, a boot may still be under way.
+func HasFailedPermanently(ctx context.Context, steps ...string) bool {
 	final := []lifecycle.Kind{lifecycle.Timeout, lifecycle.Precondition, lifecycle.Denied}
 	return slices.ContainsFunc(steps, func(step string) bool {
 		return Failed(ctx, step) && slices.Contains(final, lifecycle.LastRecord(ctx, step).Kind)
