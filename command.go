@@ -80,7 +80,7 @@ type Runner interface {
 	Run(ctx context.Context, node Node, cmd Command) (Result, error)
 }
 
-// HostKeyKeeper is an optional interface of a [Runner] that stores host keys. KeepHostKeys durably replaces the accepted host keys of node. The keys have the authorized_keys form.
+// HostKeyKeeper is an optional interface of a [Runner] that stores host keys. KeepHostKeys durably replaces the accepted host keys of node: afterwards, no other key is accepted. The keys have the authorized_keys form.
 type HostKeyKeeper interface {
 	KeepHostKeys(ctx context.Context, node Node, keys []string) error
 }

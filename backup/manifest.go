@@ -106,7 +106,7 @@ func Load(ctx context.Context, store Store, prefix string, opts ...Option) (Mani
 	return m, lifecycle.Wrap(err, "backup.Load", at.host)
 }
 
-// archiveNamePattern returns the name of the archive beneath the prefix.
+// archiveName returns the name of the archive beneath the prefix.
 func (m Manifest) archiveName() string { return cmp.Or(m.Archive, defaultArchiveName) }
 
 func loadManifest(ctx context.Context, store Store, prefix string, at parsedPrefix, o options) (Manifest, error) {
@@ -134,7 +134,7 @@ func loadManifest(ctx context.Context, store Store, prefix string, at parsedPref
 	return m, nil
 }
 
-// encodeManifest fills in the sum, and returns the manifest in the only form that decode accepts.
+// encodeManifest fills in the sum, and returns the manifest in the only form that decodeManifest accepts.
 func encodeManifest(m *Manifest) ([]byte, error) {
 	m.Sum = ""
 	data, err := json.Marshal(m)

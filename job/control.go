@@ -64,7 +64,7 @@ func (s *Service) admitHosts(ctx context.Context, id string, hosts ...string) er
 	return checkAdmission(ctx, s.runConfig(), claimSet{id: id, claims: claims, start: job.Policy.NotBefore})
 }
 
-// Skip removes a host from a job's work. The host must be waiting or have failed. A failed host stays as its run left it. If the job has ended, call [Service.Continue] for the remaining hosts.
+// Skip removes a host from a job's work. The host must be waiting, be held, or have failed. A failed host stays as its run left it. If the job has ended, call [Service.Continue] for the remaining hosts.
 //
 // Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is empty), NotFound.
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {

@@ -37,7 +37,7 @@ func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction
 }
 
 func predictDrain(ctx context.Context, h Host, o options) (*kube.Prediction, error) {
-	err := o.checkOnlyField("Draining and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
+	err := o.checkOnlyField("WithDrain and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
 	if err := cmp.Or(err, h.checkSite(), h.site.requireTransports(viaKube)); err != nil {
 		return nil, err
 	}

@@ -112,7 +112,7 @@ func ExampleWipe() {
 	// ncn-m001: refused, nothing was changed: the node has the role master in the inventory, not worker: use that role, or another node
 }
 
-// A validation reports the failed tests. Failed suites are retried for the time that Validating sets.
+// A validation reports the failed tests. Failed suites are retried for the time that WithValidation sets.
 func ExampleValidate() {
 	ctx := context.Background()
 	w := newFastCluster(fakes.Layout{Workers: 1})

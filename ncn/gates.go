@@ -20,7 +20,7 @@ import (
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 	o := newOptions(opts)
 	gates, node, err := h.findGates(ctx, o.spec.Drain)
-	if err = cmp.Or(err, o.checkOnlyField("Draining", func(s *Spec) { s.Drain = nil })); err == nil {
+	if err = cmp.Or(err, o.checkOnlyField("WithDrain", func(s *Spec) { s.Drain = nil })); err == nil {
 		err = gates.CheckCanStart(ctx, node)
 	}
 	if err == nil {

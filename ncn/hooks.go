@@ -70,7 +70,7 @@ func (h hooks) insertInto(p *lifecycle.Plan) error {
 // checkUsable refuses hooks that the operation would never call.
 func (h hooks) checkUsable(op Op) error {
 	if len(h.report) > 0 && !h.shared && !op.UsesField("validate") {
-		return lifecycle.Invalid.Errorf("the operation %s runs no tests; leave the option Reporting out", op)
+		return lifecycle.Invalid.Errorf("the operation %s runs no tests; remove the option WithReport", op)
 	}
 	if len(h.insert) == 0 || !h.shared {
 		return nil

@@ -20,7 +20,7 @@ import (
 // options [Before], [After] and [WithReport] apply to every job; other options refuse each job.
 //
 // Each node is planned when its turn comes. A job claims its nodes, unless it disarms, uncordons or
-// validates. Only one master or storage node can be out of service, so their width is 1. A
+// validates. Only one master or storage node can be out of service, so these nodes run one at a time. A
 // rebuild of several roles takes them in the order of [Upgrade].
 //
 // When a job is continued, a node that failed or was canceled gets a new plan and a new run. If the

@@ -37,7 +37,7 @@ func newOptions(opts []Option) options {
 // checkOnlyHooks refuses all options except hooks, for a call that already has its Spec and starts no run.
 func (o options) checkOnlyHooks() error {
 	if !reflect.ValueOf(o.spec).IsZero() || len(o.run) > 0 {
-		return lifecycle.Invalid.Errorf("this call takes only the options Before, After and Reporting")
+		return lifecycle.Invalid.Errorf("this call takes only the options Before, After and WithReport")
 	}
 	return nil
 }

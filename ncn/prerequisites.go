@@ -23,7 +23,7 @@ func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 	o.spec.Op, o.spec.Hosts, o.spec.Role = OpRebuild, []string{h.Name}, cmp.Or(o.spec.Role, AnyRole)
 	err := cmp.Or(h.checkSite(), h.site.requireTransports(viaExec, viaBSS, viaKube), o.spec.Check())
 	if len(o.run)+len(o.hooks.insert)+len(o.hooks.report) > 0 {
-		err = lifecycle.Invalid.Errorf("this call starts no run; leave out Before, After, Reporting and RunWith")
+		err = lifecycle.Invalid.Errorf("this call starts no run; leave out Before, After, WithReport and RunWith")
 	}
 	if err == nil {
 		p := newPlanner(h.site, o.spec, hooks{})

@@ -129,7 +129,7 @@ type Host struct {
 func (s *Site) Host(name string) Host { return Host{Name: name, site: s} }
 
 // Exec runs a command on the node. Command.Name identifies the command to fakes and in audits.
-// In a step, Exec first calls [lifecycle.CheckLease], unless the command has Reads.
+// In a step, Exec first calls [lifecycle.CheckLease], unless the command is ReadOnly.
 func (h Host) Exec(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	const op = "ncn.Exec"
 	node, err := h.resolveNode(ctx)
@@ -240,9 +240,9 @@ func (s *Site) findNode(ctx context.Context, name string) (lifecycle.Node, error
 	return node, lifecycle.Wrap(err, "lifecycle.Inventory", name)
 }
 
-// UnavailableNodes returns the masters and workers that are cordoned, not ready or not in Kubernetes, for the Out of a [rollout.Rollout].
+// UnavailableNodes returns the masters and workers that are cordoned, not ready or not in Kubernetes, for [rollout.Rollout.Unavailable].
 func (s *Site) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
-	const op = "ncn.Out"
+	const op = "ncn.UnavailableNodes"
 	if err := s.requireTransports(viaInventory, viaKube); err != nil {
 		return nil, lifecycle.WrapOp(err, op)
 	}

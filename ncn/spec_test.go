@@ -86,7 +86,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		for name, err := range map[string]error{
 			"StorageImage in Rebuild": ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, newImages[1]),
 			"Image in Reboot":         ncn.Reboot(ctx, worker, newImages[0]),
-			"Reporting in Reboot":     ncn.Reboot(ctx, worker, ncn.WithReport(func(*ncn.Report) {})),
+			"WithReport in Reboot":    ncn.Reboot(ctx, worker, ncn.WithReport(func(*ncn.Report) {})),
 			"RunWith in Host.Plan":    second(worker.Plan(ctx, ncn.OpReboot, run)),
 			"RunWith in Site.Plan":    second(site.Plan(ctx, reboot, run)),
 			"Role in Site.Plan":       second(site.Plan(ctx, reboot, ncn.Master)),

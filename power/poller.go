@@ -68,7 +68,7 @@ func (w *poller) sendCommand(ctx context.Context, a Action) (had bool, err error
 	return true, nil
 }
 
-// waitForNextPoll waits until the next poll and reports progress. When the wait is over, sleep returns an error.
+// waitForNextPoll waits until the next poll and reports progress. When the wait is over, it returns an error.
 func (w *poller) waitForNextPoll(ctx context.Context, want string) error {
 	w.o.progress(w.bmc.String()+" "+want, w.describeProgress())
 	t := time.NewTimer(w.interval)

@@ -18,7 +18,7 @@ import (
 const bucketCheckInterval = 10 * time.Minute
 
 // prepareBucket checks the bucket before the first Put into a top-level folder, and again every ten minutes.
-// A public bucket is refused, because backups contain keys and tokens. ready also removes uploads
+// A public bucket is refused, because backups contain keys and tokens. prepareBucket also removes uploads
 // of killed processes, which take space but appear in no listing.
 func (s *Store) prepareBucket(ctx context.Context, key string) error {
 	folder := key[:strings.IndexByte(key, '/')+1]

@@ -136,7 +136,7 @@ func tryIfNoneMatch(request func(ifNoneMatch *string) error) error {
 }
 
 // resolveFailedPut finds out whether an object was stored although the request failed. The answer may have been lost, and a retry refused
-// because the object existed by then. resolve reads the object's marker, and does not send the object again (I9).
+// because the object existed by then. resolveFailedPut reads the object's marker, and does not send the object again (I9).
 func (s *Store) resolveFailedPut(ctx context.Context, full, mark string, err error) error {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound:

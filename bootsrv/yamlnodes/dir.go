@@ -51,7 +51,7 @@ func (s fileStamp) isUnchanged(t fileStamp) bool {
 	return s.name == t.name && s.info.Size() == t.info.Size() && s.info.ModTime().Equal(t.info.ModTime()) && os.SameFile(s.info, t.info)
 }
 
-// statFiles returns the stamps of the YAML files, sorted by name. stamps follows links inside the directory, because a mounted
+// statFiles returns the stamps of the YAML files, sorted by name. statFiles follows links inside the directory, because a mounted
 // ConfigMap consists of them.
 func (d *nodeDir) statFiles() ([]fileStamp, error) {
 	entries, err := fs.ReadDir(d.root.FS(), ".")

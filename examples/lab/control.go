@@ -136,7 +136,7 @@ var (
 // InjectFault arms a fault. The error is Invalid for a fault that cannot happen in a lab.
 func (l *Lab) InjectFault(f Fault) error {
 	if err := l.checkFault(f); err != nil {
-		return lifecycle.WrapOp(err, "lab.Arm")
+		return lifecycle.WrapOp(err, "lab.InjectFault")
 	}
 	match := fakes.Match{Op: f.Op, Host: f.Host, Name: f.Name, Count: f.Count, Skip: f.After}
 	switch f.Kind {

@@ -14,7 +14,7 @@
 //	}
 //	defer s.Close()
 //	err = ncn.Rebuild(ctx, s.NCN.Host("ncn-w001"), ncn.Worker)
-//	fmt.Println(l.Verdict())                         // the invariants that were broken; none, let us hope
+//	fmt.Println(l.Violations())                      // the violated invariants, if any
 //
 // # The directory
 //

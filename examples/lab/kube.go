@@ -25,7 +25,7 @@ func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 	return err
 }
 
-// recordKubeRequest records a request to the Kubernetes API. kube leaves out lists and discovery, which are so many that nobody would find
+// recordKubeRequest records a request to the Kubernetes API. It leaves out lists and discovery, which are so many that nobody would find
 // the other requests.
 func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 	if e.Verb == "list" || e.Verb == "" {

@@ -162,9 +162,9 @@ func (l *Lab) EventsFile() string { return filepath.Join(l.dir, wireFile) }
 // Cluster returns the fake cluster behind the lab, for tests in the same process.
 func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 
-// Violations returns the breaches of the library's invariants up to now. Verdict judges by what the fake cluster saw, by the runs
-// in Dir/journal, and by the backups in Dir/backups. An armed node is no breach while the journal has a run for the node that
-// is open or that asked for a person. A run whose records cannot be read is a breach of I14. Verdict leaves out the invariants
+// Violations returns the violations of the library's invariants up to now. Violations judges by what the fake cluster saw, by the runs
+// in Dir/journal, and by the backups in Dir/backups. An armed node is not a violation while the journal has a run for the node that
+// is open or that asked for a person. A run whose records cannot be read violates I14. Violations leaves out the invariants
 // that cannot be judged from outside a program: see [fakes.Cluster.WatchStores].
 func (l *Lab) Violations() []fakes.Violation {
 	return slices.Concat(l.journal.checkRecordsReadable(context.Background()), l.wire.checkQuorumLoss(), l.cluster.Check())

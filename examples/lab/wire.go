@@ -50,7 +50,7 @@ const (
 	Tolerates = "tolerates" // what the Cluster does
 )
 
-// Event is one line of wire.jsonl. Of the last six fields only one is set, the one for the Face. An Event has no secrets.
+// Event is one line of wire.jsonl. Of the last six fields only one is set, the one for the Source. An Event has no secrets.
 //
 // The lab records a request when the answer is sent, and first records the changes of machines up to then. At a high speed, a
 // machine can therefore be recorded as down just before the command that turned the machine off.

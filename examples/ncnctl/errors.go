@@ -35,7 +35,7 @@ func (f *commandError) Error() string { return f.err.Error() }
 
 func (f *commandError) Unwrap() error { return f.err }
 
-// withAdvice adds to an error what failed, and the commands to type next. failed returns nil for nil.
+// withAdvice adds to an error what failed, and the commands to type next. withAdvice returns nil for nil.
 func withAdvice(what string, err error, next ...string) error {
 	if err == nil {
 		return nil

@@ -37,7 +37,7 @@ func translateAdvice(s string) string {
 }
 
 // sanitizeLine prepares a text of the library for one line of output. The text may come from a node or a
-// service, so clean replaces all characters that could control a terminal.
+// service, so sanitizeLine replaces all characters that could control a terminal.
 func sanitizeLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

@@ -20,9 +20,9 @@ const (
 	waitRepeat = 30 * time.Second
 )
 
-// progressDisplay shows the events of the jobs that run in this process. On a terminal, progress draws one
-// bar for each job and each running host. Elsewhere, progress prints one line for each event.
-// progress is safe for concurrent use.
+// progressDisplay shows the events of the jobs that run in this process. On a terminal, it draws one
+// bar for each job and each running host. Elsewhere, it prints one line for each event.
+// A progressDisplay is safe for concurrent use.
 type progressDisplay struct {
 	app        *app
 	countEnded func(id string) int // returns how many hosts of a job have ended already

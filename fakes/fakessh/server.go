@@ -155,7 +155,7 @@ func (s *Server) reportEvent(e Event) {
 	s.cfg.OnEvent(e)
 }
 
-// handleGetBOSSession has a context that ends when the machine goes down.
+// bootSession has a context that ends when the machine goes down.
 type bootSession struct {
 	down <-chan struct{}
 	ctx  context.Context

@@ -212,7 +212,7 @@ func (l *cephLab) startOSDs(host int) {
 	}
 }
 
-// takeHostDown ends the daemons of a host, and up starts them.
+// takeHostDown ends the daemons of a host, and bringHostUp starts them.
 func (l *cephLab) takeHostDown(host int) {
 	l.stopDaemons(host)
 	waitForCeph(l.t, "the daemons to be seen down", func() bool {

@@ -36,7 +36,7 @@ type HostState struct {
 	Attempts int               // number of starts
 	Run      string            // ID of the host's last run, once the host was started
 	Outcome  lifecycle.Outcome // empty until the host has ended
-	State    lifecycle.State   // of its run, when it failed; Refused if the host could not be planned
+	State    lifecycle.State   // of its run, when it failed; StateRefused if the host could not be planned
 	Kind     lifecycle.Kind    // of the error, when it failed
 	Message  string            // the error, or who skipped the host and why
 	Overdue  bool              // the host exceeded its deadline and was canceled

@@ -117,7 +117,7 @@ func (h *hostRun) planAndRun(ctx context.Context) (again bool, err error) {
 	planning, cancel := context.WithTimeout(ctx, lifecycle.DefaultStepTimeout)
 	defer cancel()
 	p, err := h.makePlan(planning)
-	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok { // without the state Refused
+	if outage, ok := errors.AsType[*lifecycle.JournalOutageError](err); ok { // without StateRefused
 		return true, lifecycle.Errorf(lifecycle.Unavailable, "rollout.Plan", h.name, "%w", outage)
 	}
 	if err != nil {

@@ -197,7 +197,7 @@ func (r *Runner) retireConn(t *peerConns, c *conn) {
 	c.closeWhenIdle()
 }
 
-// dialWithAuthRetry makes a connection. When the node refuses the key and Credentials is a cache, dial clears the cached key and tries once
+// dialWithAuthRetry makes a connection. When the node refuses the key and Credentials is a cache, dialWithAuthRetry clears the cached key and tries once
 // more.
 func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
 	c, err := r.dialOnce(ctx, p, tr)
@@ -295,7 +295,7 @@ func (r *Runner) performHandshake(ctx context.Context, p peer, tr *hostKeyVerifi
 	return c, nil
 }
 
-// registerCall registers a call, so that Close waits for the call. begin reports false if the Runner is closed. Only calls start
+// registerCall registers a call, so that Close waits for the call. The result is false if the Runner is closed. Only calls start
 // goroutines.
 func (r *Runner) registerCall() bool {
 	r.mu.Lock()
@@ -307,7 +307,7 @@ func (r *Runner) registerCall() bool {
 	return true
 }
 
-// classifyHandshakeError returns a failed handshake's error with a kind. explain compares texts, because package ssh has no types for these
+// classifyHandshakeError returns a failed handshake's error with a kind. It compares texts, because package ssh has no types for these
 // errors.
 func (r *Runner) classifyHandshakeError(ctx context.Context, p peer, user string, hostAccepted bool, err error) error {
 	text := err.Error()

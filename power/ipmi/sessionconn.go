@@ -133,7 +133,7 @@ func (w *sessionConn) acceptPacket(p []byte) bool {
 	return true
 }
 
-// advanceSetup follows session setup. step reads the BMC's random number from RAKP message 2, and derives the integrity key when message
+// advanceSetup follows session setup. It reads the BMC's random number from RAKP message 2, and derives the integrity key when message
 // 4 confirms the session.
 func (w *sessionConn) advanceSetup(t byte, data []byte) {
 	if data[1] != 0 {

@@ -93,7 +93,7 @@ func (s suite) mustSendAction(a power.Action) {
 	}
 }
 
-// waitForKnownState waits for a state.
+// waitForState waits until the BMC reports want.
 func (s suite) waitForState(want power.State, after string) {
 	s.Helper()
 	for end := time.Now().Add(s.Timeout); s.mustReadState() != want; time.Sleep(s.PollInterval) {

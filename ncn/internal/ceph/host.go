@@ -133,7 +133,7 @@ func (h Host) clearNoOutStep() lifecycle.Step {
 }
 
 // CleanupStep handles a node on which this run has stopped Ceph. If the node was not erased, Ceph is started again; otherwise the
-// run ends NeedsHuman. In both cases the flag noout is removed.
+// run ends with StateNeedsHuman. In both cases the flag noout is removed.
 func (h Host) CleanupStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{

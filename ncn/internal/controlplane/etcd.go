@@ -278,7 +278,7 @@ func (e Etcd) checkMembers(ctx context.Context) error {
 }
 
 // CleanupStep handles a master that this run removed from etcd and that is not back. A master that was not erased joins again,
-// without its old data. If the node is not a healthy member within 2 minutes, the run ends NeedsHuman.
+// without its old data. If the node is not a healthy member within 2 minutes, the run ends with StateNeedsHuman.
 func (e Etcd) CleanupStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
 	node := e.Machine.Node.Name
 	return lifecycle.Step{

@@ -104,7 +104,7 @@ func (d Drain) recheckDatabases(ctx context.Context) error {
 }
 
 // cordonWithCapacity cordons the node. Two workers that are drained at the same time must not wait for each other for ever. So if no worker
-// is left to take the pods, cordon uncordons the node again, and waits. The node whose name comes first tries again first.
+// is left to take the pods, cordonWithCapacity uncordons the node again, and waits. The node whose name comes first tries again first.
 func (d Drain) cordonWithCapacity(ctx context.Context) error {
 	for {
 		if err := d.Outage.WaitForCapacity(ctx); err != nil {

@@ -135,7 +135,7 @@ func (m Machine) CheckMatches(id Identity) error {
 	return nil
 }
 
-// Identify is Inspect and Match.
+// Identify is Inspect followed by CheckMatches.
 func (m Machine) Identify(ctx context.Context) (Identity, error) {
 	id, err := m.Inspect(ctx)
 	if err == nil {
