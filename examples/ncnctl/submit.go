@@ -30,7 +30,7 @@ type jobReview struct {
 	refusal  error           // why a host would be refused now
 	recheck  func() error    // optional: called between the confirmation and the submission
 
-	// maxConcurrent is the number of hosts at a time, if the job's policy does not tell it. printSummary then
+	// maxConcurrent is the number of hosts at a time, if the job's policy does not tell it. describe then
 	// prints the order and the limits.
 	maxConcurrent int
 }
