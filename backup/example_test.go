@@ -185,7 +185,7 @@ func ExampleRetain() {
 	// <nil>
 }
 
-// Changes computes what a restore changed, from the hashes of the earlier files.
+// RestoreChanges computes what a restore changed, from the hashes of the earlier files.
 func ExampleRestoreChanges() {
 	ctx := context.Background()
 	store, prefix, remove := exampleStore(ctx)

@@ -48,7 +48,7 @@ type RetentionResult struct {
 
 // Retain verifies all backups of host, removes the good ones that keep does not select, and returns a result for each backup, newest first.
 //
-// Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified backups are never removed. Only good backups count for Last, and the newest good backup is always kept. A good backup with a time in the future is kept, and does not count. If no backup is good, none is removed, because a damaged backup may be all that is left.
+// Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified backups are never removed. Only good backups count for KeepLast, and the newest good backup is always kept. A good backup with a time in the future is kept, and does not count. If no backup is good, none is removed, because a damaged backup may be all that is left.
 //
 // Retain does not inspect the content: a backup of an erased node whose files were not restored yet is good too. Until the restore, list the backup that has the files in RetentionPolicy.Prefixes.
 //

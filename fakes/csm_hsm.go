@@ -107,7 +107,7 @@ func (c *Cluster) changeHSMLock(name string, change func(*hsmLock)) {
 }
 
 // ComponentLocks returns the locks of these components, for HTTP servers. Unknown components are left out. Each call is one
-// [HSMLocks]. Reservations with one of the deputy keys have Ours set.
+// [HSMLocks]. Reservations with one of the deputy keys have OwnReservation set.
 func (c *Cluster) ComponentLocks(ctx context.Context, xnames []string, keys ...string) (map[string]power.Lock, error) {
 	found := map[string]power.Lock{}
 	err := c.runCall(ctx, Call{Op: HSMLocks, Host: c.hostOfComponents(xnames)}, func(*Call) error {

@@ -58,7 +58,7 @@ func (c *Compiler) Compile(name string, data []byte) ([]byte, error) {
 
 // Warnings returns the warnings for a config, one line each, such as unused keys. The error is that of [Compiler.Compile].
 func (c *Compiler) Warnings(name string, data []byte) ([]string, error) {
-	_, findings, err := c.compileWithWarnings("ignconf.Report", name, data)
+	_, findings, err := c.compileWithWarnings("ignconf.Warnings", name, data)
 	return findings, err
 }
 

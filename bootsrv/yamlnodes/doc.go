@@ -1,6 +1,6 @@
 // Package yamlnodes reads the list of nodes for package bootsrv from a directory of YAML files, and reloads changed files.
 //
-//	nodes := yamlnodes.New(yamlnodes.Config{Dir: "/etc/bootsrv/nodes", Report: func(err error) { log.Warn("nodes", "error", err) }})
+//	nodes := yamlnodes.New(yamlnodes.Config{Dir: "/etc/bootsrv/nodes", OnError: func(err error) { log.Warn("nodes", "error", err) }})
 //	if err := nodes.Load(ctx); err != nil { … }
 //	go nodes.Run(ctx, 2*time.Second)
 //	srv := bootsrv.New(bootsrv.Config{Nodes: nodes, …})

@@ -37,7 +37,7 @@ type Cluster struct {
 	Hook func(ctx context.Context, call Call, effect func() error) error
 
 	mu      sync.Mutex
-	members []etcd.Member // Healthy and Why are set for each answer
+	members []etcd.Member // Healthy and Reason are set for each answer
 	nodes   map[string]*nodeState
 	ids     uint64 // number of IDs so far
 }

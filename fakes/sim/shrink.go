@@ -23,7 +23,7 @@ func Shrink(t *testing.T, r Result) Result {
 		return false
 	}
 	cfg := r.Config
-	cfg.FaultHorizon = cfg.withDefaults().FaultHorizon // the Horizon must not change with the layout
+	cfg.FaultHorizon = cfg.withDefaults().FaultHorizon // FaultHorizon must not change with the layout
 	for _, layout := range smallerLayouts(cfg.Layout) {
 		fewer := cfg
 		fewer.Layout = layout

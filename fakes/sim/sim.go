@@ -29,7 +29,7 @@ type Config struct {
 	MaxFaults int
 	// FaultHorizon is the number of calls within which all faults begin. Default: 200 for each node of the layout.
 	FaultHorizon int
-	// SkipFaults has the numbers of faults to leave out. [Shrink] sets Without to the irrelevant faults.
+	// SkipFaults has the numbers of faults to leave out. [Shrink] sets SkipFaults to the irrelevant faults.
 	SkipFaults []int
 
 	// PollInterval is the polling interval of the site. Default: 30 s.

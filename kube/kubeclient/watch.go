@@ -24,7 +24,7 @@ var errIdle = errors.New("the watch received no events")
 
 // WatchPods calls on for each change after version, in order, in the caller's goroutine. WatchPods returns an error when ctx has
 // ended, on's error, and a [kube.GoneError] when the server no longer knows the version. It returns nil when the server ends the
-// watch, after five minutes at the latest, or has been silent for [Config].Idle: then list the pods again. A broken connection is
+// watch, after five minutes at the latest, or has been silent for [Config].WatchIdleTimeout: then list the pods again. A broken connection is
 // Unavailable.
 func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
 	const op = "kubeclient.WatchPods"

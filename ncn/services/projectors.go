@@ -17,7 +17,7 @@ type Projections struct {
 	WasProjector bool   `json:"had"`
 }
 
-// ReadProjections reads whether a node projects content. Had is false when the site has no such service (NotFound), or when
+// ReadProjections reads whether a node projects content. WasProjector is false when the site has no such service (NotFound), or when
 // the node's projector has no pod. Errors: Invalid (nil cps, bad name), and the other errors of cps.
 func ReadProjections(ctx context.Context, cps Projection, node string) (Projections, error) {
 	const op = "services.ReadProjections"

@@ -28,7 +28,7 @@ type Node struct {
 	HasEnded func(ctx context.Context, run string) bool
 	// IsBack checks that the node is back in service. It is nil if the site cannot run commands on the node.
 	IsBack step.Check
-	// MayRemove refuses to remove a Node that differs from Memory. nil is allowed.
+	// MayRemove refuses to remove a Node that differs from Snapshot. nil is allowed.
 	MayRemove step.Check
 	// IsOff proves that the node is off. nil means that no proof is possible.
 	IsOff func(context.Context) (bool, error)
@@ -50,7 +50,7 @@ func HasLostLabels(now, had kube.NodeSnapshot) bool {
 	return had.UID != "" && now.UID != had.UID && now.Annotations[rejoinedKey] == ""
 }
 
-// stateToRestore returns Memory, always with the node's name and rejoinedKey.
+// stateToRestore returns Snapshot, always with the node's name and rejoinedKey.
 func (n Node) stateToRestore() kube.NodeSnapshot {
 	m := n.Snapshot
 	m.Node, m.Annotations = n.Machine.Node.Name, map[string]string{rejoinedKey: "true"}
@@ -89,7 +89,7 @@ func (n Node) RemoveStep() lifecycle.Step {
 	}
 }
 
-// RejoinStep waits for the node, and restores its Memory.
+// RejoinStep waits for the node, and restores its Snapshot.
 func (n Node) RejoinStep() lifecycle.Step {
 	node := n.Machine.Node.Name
 	return lifecycle.Step{
