@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-func TestPlanThatOnlyReadsTakesNoLock(t *testing.T) {
+func TestReadOnlyPlanTakesNoLock(t *testing.T) {
 	plan := func(id string, effect lifecycle.Effect, during func()) *lifecycle.Plan {
 		return &lifecycle.Plan{ID: id, Kind: string(effect), Target: "ncn-w001", Steps: []lifecycle.Step{
 			{ID: "step", Effect: effect, Do: func(ctx context.Context) error { during(); return lifecycle.CheckLease(ctx) }},

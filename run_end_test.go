@@ -74,7 +74,7 @@ func lastRecord(t *testing.T, j lifecycle.Journal, run string) lifecycle.Record 
 
 // Wherever a canceled or failed run is killed after its end has begun, the resumed run only ends, in the same state and for
 // the same reason (I7, I12).
-func TestResumedEndIsTheSame(t *testing.T) {
+func TestResumedRunEndsInSameState(t *testing.T) {
 	for name, set := range map[string]func(*scriptedPlan, *faultyJournal){
 		"canceled": func(s *scriptedPlan, j *faultyJournal) { s.on["do b"] = func(context.Context) { j.canceled = true } },
 		"failed":   func(s *scriptedPlan, _ *faultyJournal) { s.fail["before c"] = newTestError(lifecycle.Precondition) },
@@ -258,7 +258,7 @@ func TestPanicFailsTheRun(t *testing.T) {
 }
 
 // Cancel returns a Conflict when no process drives the run and another run holds the target.
-func TestCancelWhileAnotherRunHolds(t *testing.T) {
+func TestCancelWhileAnotherRunHoldsLock(t *testing.T) {
 	for holder, kind := range map[string]lifecycle.Kind{"run-1": "", "run-2": lifecycle.Conflict} {
 		s, j := newScriptedPlan(), journal.NewMemory()
 		runUntilCrash(t, s, j, func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordResult && r.Step == "b" })

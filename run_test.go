@@ -446,7 +446,7 @@ func TestWait(t *testing.T) {
 }
 
 // A wait that ends early, because its caller's time is over, tells how long it took.
-func TestWaitWithinTheCallersTime(t *testing.T) {
+func TestWaitHonorsCallerDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
@@ -475,7 +475,7 @@ func TestCheckLease(t *testing.T) {
 	require.NoError(t, lifecycle.CheckLease(t.Context()), "outside a run there is nothing to lose")
 }
 
-func TestInsert(t *testing.T) {
+func TestPlanInsert(t *testing.T) {
 	s := newScriptedPlan()
 	p := s.newPlan()
 	require.NoError(t, p.InsertAfter("b", s.newStep("x", lifecycle.Read)))

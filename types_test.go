@@ -148,6 +148,6 @@ func TestSecretRedactsQuotedForms(t *testing.T) {
 	require.Equal(t, "text", lifecycle.Secret{}.Redact("text"))
 }
 
-func TestHeldWithoutAnOwner(t *testing.T) {
+func TestLockedErrorWithoutOwner(t *testing.T) {
 	require.Equal(t, "ncn-w001 is held for run r", (&lifecycle.LockedError{Resource: "ncn-w001", Run: "r"}).Error())
 }

@@ -190,7 +190,7 @@ func TestCreate(t *testing.T) {
 	require.Equal(t, string(marshalManifest(t, want)), string(store.objects[prefix+manifestKey]))
 }
 
-func TestCreateAgain(t *testing.T) {
+func TestCreateIsIdempotent(t *testing.T) {
 	store := newMemoryStore()
 	first := mustCreate(t, store, buildTar(t, home...))
 	second, err := backup.Create(t.Context(), store, prefix, info, func(context.Context, io.Writer) ([]string, error) {
@@ -225,7 +225,7 @@ func TestCreateWithoutArchive(t *testing.T) {
 }
 
 // Concurrent attempts at one backup do not disturb each other: all return the same good backup.
-func TestCreateTogether(t *testing.T) {
+func TestCreateConcurrently(t *testing.T) {
 	for range 50 {
 		store := newMemoryStore()
 		var wg sync.WaitGroup

@@ -226,7 +226,7 @@ func TestCheckAccepts(t *testing.T) {
 	}
 }
 
-func TestLinksToIsNotCheated(t *testing.T) {
+func TestAllowLinksToRejectsEscapes(t *testing.T) {
 	allow := backup.AllowLinksTo("/dev", "/srv")
 	for _, items := range [][]tarEntry{
 		{symlinkEntry("l", "/dev/../etc/shadow")},
@@ -308,7 +308,7 @@ func TestTruncatedAnywhere(t *testing.T) {
 }
 
 // Two concatenated tars are refused, and so is a forged end marker.
-func TestTwoTars(t *testing.T) {
+func TestCheckRefusesConcatenatedTars(t *testing.T) {
 	one, two := buildTar(t, fileEntry("a", "a")), buildTar(t, fileEntry("b", "b"))
 	for name, data := range map[string][]byte{
 		"end to end":     append(bytes.Clone(one), two...),
@@ -362,7 +362,7 @@ func TestTimesAreSane(t *testing.T) {
 }
 
 // Following links takes bounded time, however many there are.
-func TestLinkLabyrinth(t *testing.T) {
+func TestSymlinkResolutionIsBounded(t *testing.T) {
 	items := []tarEntry{fileEntry("x/f", "x")}
 	long := strings.Repeat("./", 1500)
 	for i := range 39 {

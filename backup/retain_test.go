@@ -142,7 +142,7 @@ func TestRetain(t *testing.T) {
 }
 
 // Without a good backup, nothing is removed, because a damaged backup may be all that is left.
-func TestRetainWithoutGoodOne(t *testing.T) {
+func TestRetainWithoutGoodBackup(t *testing.T) {
 	for _, letters := range []string{"d", "u", "uuu", "dmlvxu"} {
 		s := newRetentionFixture(t, letters)
 		before := maps.Clone(s.objects)
@@ -197,7 +197,7 @@ func retainError(t testing.TB, s backup.Store, host string, keep backup.Retentio
 	return err
 }
 
-func TestRetainNamed(t *testing.T) {
+func TestRetainKeepsNamedPrefixes(t *testing.T) {
 	s := newRetentionFixture(t, "gggdu")
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]}}
 	all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
@@ -207,7 +207,7 @@ func TestRetainNamed(t *testing.T) {
 }
 
 // A backup with a time in the future, from a wrong clock, does not displace newer backups.
-func TestRetainFromTheFuture(t *testing.T) {
+func TestRetainWithFutureTimestamps(t *testing.T) {
 	s := newRetentionFixture(t, "ggggg")
 	now := s.now.Add(-36 * time.Hour) // the newest two are of the future
 	all, err := backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(now))
@@ -225,7 +225,7 @@ func TestRetainFromTheFuture(t *testing.T) {
 }
 
 // Backups of other hosts, and other objects, are left alone.
-func TestRetainLeavesWhatIsNotIts(t *testing.T) {
+func TestRetainIgnoresForeignObjects(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
 	foreign := []string{
 		"ncn-backups/ncn-w0010/20200304T050607Z-run-1/archive.tar.zst", "ncn-backups/ncn-w001/junk/archive.tar.zst",
@@ -244,7 +244,7 @@ func TestRetainLeavesWhatIsNotIts(t *testing.T) {
 }
 
 // Old archives of killed attempts are removed, and the good backup beside them is kept.
-func TestRetainArchivesThatNoManifestNames(t *testing.T) {
+func TestRetainOrphanedArchives(t *testing.T) {
 	s := newRetentionFixture(t, "gg")
 	old := s.made[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXYZ.tar.zst"
 	fresh := s.made[0] + "/archive-ABCDEFGHIJKLMNOPQRSTUVWXY2.tar.zst"
@@ -286,7 +286,7 @@ func (s fixedTimeStore) List(ctx context.Context, prefix string) ([]backup.Objec
 }
 
 // A running backup has an archive and no manifest. Neither its name nor the store's clock alone makes it count as a day old.
-func TestRetainUnderWay(t *testing.T) {
+func TestRetainKeepsBackupInProgress(t *testing.T) {
 	keep := backup.RetentionPolicy{KeepLast: 1, DropUnfinished: true}
 	for name, tt := range map[string]struct {
 		modified time.Duration // before now
@@ -384,7 +384,7 @@ func TestRetainNewestVanishes(t *testing.T) {
 }
 
 // For any store and policy: the newest good backup is kept, damaged and unfinished ones are removed only on request, and unverified ones never.
-func TestRetainAnything(t *testing.T) {
+func TestRetainInvariants(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for round := range 150 {
 		var letters strings.Builder
@@ -439,7 +439,7 @@ func TestRetainTwice(t *testing.T) {
 	require.Equal(t, "++---", s.describeRemaining())
 }
 
-func TestChanges(t *testing.T) {
+func TestRestoreChanges(t *testing.T) {
 	store := newMemoryStore()
 	m := mustCreate(t, store, buildTar(t, home...))
 	keys := m.Entries[1]

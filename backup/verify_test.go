@@ -52,7 +52,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 	}
 }
 
-func TestVerifySaysWhatDiffers(t *testing.T) {
+func TestVerifyReportsMismatch(t *testing.T) {
 	data := buildTar(t, fileEntry("a", "one"), dirEntry("d"), symlinkEntry("l", "a"))
 	good, err := backup.Check(t.Context(), bytes.NewReader(data))
 	require.NoError(t, err)
@@ -174,7 +174,7 @@ func TestRatioBomb(t *testing.T) {
 }
 
 // An archive that begins with a long run of zeros, such as a sparse var/log/lastlog, passes Verify as it passed Create: the compression ratio of the whole archive counts.
-func TestZerosBeforeNoise(t *testing.T) {
+func TestRatioLimitAcceptsLeadingZeros(t *testing.T) {
 	store := newMemoryStore()
 	_, err := backup.Create(t.Context(), store, prefix, info, func(_ context.Context, w io.Writer) ([]string, error) {
 		out := tar.NewWriter(w)

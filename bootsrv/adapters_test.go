@@ -24,8 +24,8 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/rpmtar"
 )
 
-// TestAdapters builds a server from the real adapters. Ignition's parser must accept the served config, and tar must read the converted rpm.
-func TestAdapters(t *testing.T) {
+// TestServerWithRealAdapters builds a server from the real adapters. Ignition's parser must accept the served config, and tar must read the converted rpm.
+func TestServerWithRealAdapters(t *testing.T) {
 	root := writeContentTree(t, map[string]string{
 		"kickstarts/node.butane.tmpl": "variant: fcos\nversion: 1.5.0\nstorage:\n  files:\n    - path: /etc/hostname\n      contents:\n        inline: {{yaml .name}}\n",
 		"kickstarts/bad.ign":          `{"ignition":{"version":"3.4.0"},"storage":{"files":[{"path":"relative"}]}}`,

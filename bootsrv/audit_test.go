@@ -115,7 +115,7 @@ func (h disconnectingWriter) Write(p []byte) (int, error) {
 }
 
 // The audit has the status of a refusal that was sent, also when the client hangs up right after it.
-func TestAuditOfARefusalThatWasRead(t *testing.T) {
+func TestAuditRecordsRefusalAfterHangup(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var seen []bootsrv.FetchRecord

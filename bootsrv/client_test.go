@@ -24,7 +24,7 @@ func newIdentityIndex(tb testing.TB) *bootsrv.Index {
 	return x
 }
 
-func TestNodeOf(t *testing.T) {
+func TestIdentifyNode(t *testing.T) {
 	const ncn, leaf, stranger = "10.1.0.7", "10.1.0.8", "10.1.0.9"
 	h := func(pairs ...string) http.Header {
 		h := http.Header{}
@@ -84,13 +84,13 @@ func TestNodeOf(t *testing.T) {
 }
 
 // An invalid client address matches no node.
-func TestNodeOfWithoutAddress(t *testing.T) {
+func TestIdentifyNodeWithoutAddress(t *testing.T) {
 	_, err := bootsrv.IdentifyNode(t.Context(), newIdentityIndex(t), false, netip.Addr{}, nil)
 	require.ErrorIs(t, err, lifecycle.NotFound)
 }
 
 // Until the nodes are loaded, no client is accepted or permanently refused.
-func TestNodeOfBeforeTheFirstList(t *testing.T) {
+func TestIdentifyNodeBeforeFirstLoad(t *testing.T) {
 	_, err := bootsrv.IdentifyNode(t.Context(), &bootsrv.Index{}, true, netip.MustParseAddr("10.1.0.7"), http.Header{"Serial-Number": {"MT2115"}})
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 }
@@ -107,7 +107,7 @@ func (c *countingNodes) Find(ctx context.Context, kind bootsrv.KeyKind, key stri
 }
 
 // The number of lookups for one request is limited.
-func TestNodeOfIsBounded(t *testing.T) {
+func TestIdentifyNodeIsBounded(t *testing.T) {
 	h := http.Header{}
 	for range 10_000 {
 		h.Add("SERIAL-NUMBER", "nobody")

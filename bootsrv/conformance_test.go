@@ -325,8 +325,8 @@ func requestWithCurl(t *testing.T, curl, ca, base string, e endpointCase) rawRes
 	return readResponse(t, bytes.NewReader(out), e.method == "HEAD")
 }
 
-// TestConformanceOff checks that endpoints that are not configured answer 404.
-func TestConformanceOff(t *testing.T) {
+// TestConformanceUnconfiguredEndpoints checks that endpoints that are not configured answer 404.
+func TestConformanceUnconfiguredEndpoints(t *testing.T) {
 	for _, target := range []string{
 		"/kickstart/ks.cfg", "/ztp/script", "/ignition/bin", "/ignition/uid-1", "/install/head/cw-install", "/install/repo",
 		"/install/client/download/kit",

@@ -56,7 +56,7 @@ func readContentFile(t *testing.T, c bootsrv.Content, name string) (string, erro
 }
 
 // Anything but a regular file in this directory counts as missing, and never blocks.
-func TestDirForeign(t *testing.T) {
+func TestDirIgnoresIrregularFiles(t *testing.T) {
 	outside := writeTempDir(t, map[string]string{"canary": "canary", "sub/canary": "canary", "linked": "canary"})
 	dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a", "kickstarts/.hidden": "h", ".git/config": "g", "kickstarts/two": "t"})
 	at := func(name string) string { return filepath.Join(dir, "kickstarts", name) }
@@ -142,7 +142,7 @@ func TestDirFile(t *testing.T) {
 }
 
 // Old temporary files of a killed process are removed. A file that was already linked to its name is served.
-func TestDirKeepLeftovers(t *testing.T) {
+func TestDirStoreLeftoverTempFiles(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{
 		"clientpkgs/tar/.keep-old": "half", "clientpkgs/tar/.keep-young": "half", "clientpkgs/tar/.keep-linked": "whole",
 		"clientpkgs/tar/.foreign": "x",
@@ -174,7 +174,7 @@ func TestDirKeepLeftovers(t *testing.T) {
 }
 
 // A canceled context stops the writing, even if write ignores the error.
-func TestDirKeepCanceled(t *testing.T) {
+func TestDirStoreCanceled(t *testing.T) {
 	dir := writeTempDir(t, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	err := bootsrv.NewDir(dir).Store(ctx, "clientpkgs/tar/a", func(w io.Writer) error {
@@ -190,7 +190,7 @@ func TestDirKeepCanceled(t *testing.T) {
 }
 
 // A disk error leaves no file, even if write does not notice the error.
-func TestDirKeepDiskFails(t *testing.T) {
+func TestDirStoreDiskFails(t *testing.T) {
 	dir := writeTempDir(t, nil)
 	err := bootsrv.NewDir(dir).Store(t.Context(), "clientpkgs/tar/a", func(w io.Writer) error {
 		_, _ = io.WriteString(w, "first")
@@ -205,7 +205,7 @@ func TestDirKeepDiskFails(t *testing.T) {
 }
 
 // File systems store timestamps in ticks: a file that was just written could be written again within the same tick.
-func TestDirUnsettled(t *testing.T) {
+func TestDirVersionOfJustWrittenFile(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{"a": "a"})
 	d := bootsrv.NewDir(dir)
 	version := func() string {

@@ -150,7 +150,7 @@ func startCountingListener(t *testing.T, addr string) (port string, accepted fun
 }
 
 // A name may resolve to an allowed address when it is checked, and to another address when it is dialed.
-func TestEgressJudgesTheConnectedAddress(t *testing.T) {
+func TestEgressChecksConnectedAddress(t *testing.T) {
 	port, accepted := startCountingListener(t, "127.0.0.1")
 	names := &fakeDNSServer{answers: []string{"127.0.0.2", "127.0.0.1"}}
 	e := bootsrv.Egress{Hosts: []string{"configs.test"}, Resolver: names.newResolver(), Private: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}

@@ -19,7 +19,7 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv"
 )
 
-func TestOneReadForAllWhoWait(t *testing.T) {
+func TestConcurrentRequestsShareOneRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := &blockingContent{memFiles: coreFiles(), gate: make(chan struct{})}
 		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = held })
@@ -121,7 +121,7 @@ func TestFilesThatAreBeingCopiedAreNotServed(t *testing.T) {
 }
 
 // Git removes a file before it writes the new one.
-func TestFilesThatAreBeingReplacedAreThere(t *testing.T) {
+func TestFilesStayAvailableDuringReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCoreServer(t, nil)
 		c.requireResponse(c.get("10.0.0.1", "/kickstart/raw.ks"), 200, "raw text")
@@ -168,7 +168,7 @@ func TestBrokenTemplate(t *testing.T) {
 }
 
 // A missing content directory is a failure of the store, not a 404.
-func TestRootGone(t *testing.T) {
+func TestMissingContentDirIsServerError(t *testing.T) {
 	dir := writeTempDir(t, map[string]string{"kickstarts/a.ks": "a"})
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(dir)})
 	require.Equal(t, 200, sendRequest(t, s, http.MethodGet, "http://head/kickstart/a.ks", "").Code)
@@ -193,7 +193,7 @@ func (f *truncatingContent) Open(ctx context.Context, name string) (*bootsrv.Fil
 }
 
 // An incompletely read file does not replace the cached one.
-func TestCutFile(t *testing.T) {
+func TestTruncatedReadKeepsCachedFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := &truncatingContent{memFiles: coreFiles()}
 		c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Content = held })
@@ -220,7 +220,7 @@ func (f *slowOpenContent) Open(ctx context.Context, name string) (*bootsrv.File,
 }
 
 // A result with a smaller size limit is not used for a larger limit.
-func TestFlightOfTwoBounds(t *testing.T) {
+func TestSharedReadRespectsSizeLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		held := &slowOpenContent{coreFiles(), make(chan struct{})}
 		held.setFile("kickstarts/big.ign", strings.Repeat("x", 2<<20))

@@ -16,7 +16,7 @@ import (
 
 type attrs = map[string]string
 
-func TestInherit(t *testing.T) {
+func TestResolveGroups(t *testing.T) {
 	groups := []bootsrv.Group{
 		{Name: "leaf", Groups: []string{"switch", "site"}, Attributes: attrs{"_boot_config": "ztp:leaf.sh"}},
 		{Name: "switch", Attributes: attrs{"_boot_config": "ztp:switch.sh", "ntp": "switch", "mtu": "9000"}},
@@ -51,7 +51,7 @@ func TestInherit(t *testing.T) {
 	require.Len(t, groups[0].Attributes, 1, "the groups too")
 }
 
-func TestInheritRefuses(t *testing.T) {
+func TestResolveGroupsRefuses(t *testing.T) {
 	line := make([]bootsrv.Group, 33) // one too many, from either end
 	for i := range line {
 		line[i].Name = fmt.Sprintf("g%d", i)
@@ -104,7 +104,7 @@ func TestInheritRefuses(t *testing.T) {
 }
 
 // A few kilobytes of groups could ask for gigabytes of attributes.
-func TestInheritIsBounded(t *testing.T) {
+func TestResolveGroupsIsBounded(t *testing.T) {
 	wide := bootsrv.Group{Name: "wide", Attributes: attrs{}}
 	for i := range 1000 {
 		wide.Attributes[fmt.Sprintf("a%d", i)] = "1"
@@ -119,7 +119,7 @@ func TestInheritIsBounded(t *testing.T) {
 }
 
 // Nodes of the same groups share one map.
-func TestInheritShares(t *testing.T) {
+func TestResolveGroupsSharesAttributes(t *testing.T) {
 	groups := []bootsrv.Group{{Name: "a", Attributes: attrs{"x": "1"}}, {Name: "b", Attributes: attrs{"y": "2"}}}
 	nodes := []bootsrv.Node{{Name: "m", Groups: []string{"a", "b"}}, {Name: "n", Groups: []string{"a", "b"}}}
 	got, err := bootsrv.ResolveGroups(nodes, groups)

@@ -39,7 +39,7 @@ func TestIgnitionIsParsedOncePerContent(t *testing.T) {
 	})
 }
 
-func TestIgnitionFailureIsKept(t *testing.T) {
+func TestIgnitionFailureIsCached(t *testing.T) {
 	c := newCoreServer(t, nil)
 	c.files.setFile("kickstarts/node.ign.tmpl", "bad {{.name}}")
 	for range 5 {
@@ -71,7 +71,7 @@ func (s *textSource) Fetch(context.Context, string, int64) (string, []byte, erro
 	return s.name, []byte(s.text), s.err
 }
 
-func TestIgnitionFromElsewhere(t *testing.T) {
+func TestIgnitionFromRemoteSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := &textSource{name: "a.bu.tmpl", text: "for {{.name}}"}
 		c := newCoreServer(t, func(cfg *bootsrv.Config) {

@@ -41,7 +41,7 @@ func (c *recordingTB) Errorf(format string, args ...any) {
 }
 
 // The suite detects an implementation that returns other nodes than it was given.
-func TestSuiteFails(t *testing.T) {
+func TestNodesSuiteDetectsWrongNodes(t *testing.T) {
 	for name, spoil := range map[string]func([]bootsrv.Node) []bootsrv.Node{
 		"a node missing":       func(n []bootsrv.Node) []bootsrv.Node { return n[:len(n)-1] },
 		"a node too many":      func(n []bootsrv.Node) []bootsrv.Node { return append(n, bootsrv.Node{Name: "more"}) },
@@ -118,7 +118,7 @@ func TestIndexRefuses(t *testing.T) {
 	}
 }
 
-func TestIndexNormalises(t *testing.T) {
+func TestIndexNormalizesKeys(t *testing.T) {
 	given := []bootsrv.Node{{
 		Name: "a", UID: "C1BF15749D724105BCE9E07A3D79CB69", UUID: "123E4567-E89B-12D3-A456-426614174000", Arch: "arm64",
 		MACs:  []string{"5254.0012.3456", "52-54-00-AB-CD-EF", "52:54:00:12:34:56"},
@@ -272,7 +272,7 @@ func BenchmarkIndexReplace(b *testing.B) {
 }
 
 // Refreshing the list keeps unchanged nodes, and the configs made for them.
-func TestIndexKeepsNodes(t *testing.T) {
+func TestIndexReusesUnchangedNodes(t *testing.T) {
 	list := func(rack string) []bootsrv.Node {
 		return []bootsrv.Node{
 			{Name: "a", UID: "ua", MACs: []string{"52:54:00:00:00:01"}, Attributes: map[string]string{"rack": "1"}},

@@ -107,7 +107,7 @@ func FuzzRepo(f *testing.F) {
 }
 
 // Settings whose names mean a password are not shown.
-func TestRepositoryPass(t *testing.T) {
+func TestRepoPasswordsAreRedacted(t *testing.T) {
 	out, _, err := bootsrv.RedactRepoConfig([]byte(`{"user":"cw","pass":"hunter2","admin_pass":"hunter2",
 		"file":"[cw]\nbaseurl=https://repo/el9?user=u&pass=hunter2\nproxy_pass = hunter2\nadmin_pass=hunter2\n"}`))
 	require.NoError(t, err)

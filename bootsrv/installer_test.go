@@ -251,7 +251,7 @@ func TestInstallerFails(t *testing.T) {
 }
 
 // A truncated script does nothing.
-func TestInstallerCut(t *testing.T) {
+func TestTruncatedInstallerDoesNothing(t *testing.T) {
 	s := newTestServer(t, bootsrv.Config{Content: bootsrv.NewDir(writeTempDir(t, installerFiles(t)))})
 	web := httptest.NewServer(s)
 	defer web.Close()
@@ -288,7 +288,7 @@ func TestInstallerRetries(t *testing.T) {
 	}
 }
 
-func TestInstallerMatch(t *testing.T) {
+func TestInstallerSelectsPackageType(t *testing.T) {
 	all := map[string]string{
 		"clientpkgs/rpm/clusterware-node-1-1.x86_64.rpm": "r", "clientpkgs/deb/clusterware-node_1_all.deb": "d", "clientpkgs/tar/clusterware-node-1.tar.gz": "t",
 	}

@@ -161,7 +161,7 @@ func TestPasswordLockout(t *testing.T) {
 }
 
 // The total rate of guesses and its memory are limited for any number of addresses.
-func TestPasswordRateOfAll(t *testing.T) {
+func TestPasswordGlobalRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := bootsrv.New(bootsrv.Config{Password: isOpenSesame, Limits: bootsrv.Limits{PasswordBurst: 2, PasswordsPerMinute: 30}})
 		defer func() { require.NoError(t, s.Close(t.Context())) }()

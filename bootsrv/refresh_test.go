@@ -15,7 +15,7 @@ import (
 )
 
 // After a failure, ReloadPeriodically retries early and then backs off.
-func TestRefresh(t *testing.T) {
+func TestReloadPeriodically(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		var at []time.Duration
@@ -43,7 +43,7 @@ func TestRefresh(t *testing.T) {
 }
 
 // A hanging load times out. A load that is canceled with ctx is not reported as a failure.
-func TestRefreshDeadline(t *testing.T) {
+func TestReloadPeriodicallyDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reports []error
 		ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
@@ -57,7 +57,7 @@ func TestRefreshDeadline(t *testing.T) {
 	})
 }
 
-func TestRefreshRefuses(t *testing.T) {
+func TestReloadPeriodicallyRefuses(t *testing.T) {
 	load := func(context.Context) error { t.Error("loaded"); return nil }
 	require.ErrorIs(t, bootsrv.ReloadPeriodically(t.Context(), 0, load, nil), lifecycle.Invalid)
 	require.ErrorIs(t, bootsrv.ReloadPeriodically(t.Context(), time.Second, nil, nil), lifecycle.Invalid)

@@ -14,7 +14,7 @@ import (
 )
 
 // When the store refuses the server, the node gets 503 and not 403.
-func TestTheServersOwnTroublesAre503(t *testing.T) {
+func TestServerFailuresReturn503(t *testing.T) {
 	for _, kind := range []lifecycle.Kind{lifecycle.Denied, lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Unavailable} {
 		c := newCoreServer(t, nil)
 		c.files.setError(kind)
@@ -26,7 +26,7 @@ func TestTheServersOwnTroublesAre503(t *testing.T) {
 	}
 }
 
-func TestRefusalsTellClientsNothingOfTheInside(t *testing.T) {
+func TestErrorResponsesHideInternals(t *testing.T) {
 	var log bytes.Buffer
 	c := newCoreServer(t, func(cfg *bootsrv.Config) { cfg.Log = slog.New(slog.NewTextHandler(&log, nil)) })
 	c.files.setError(errors.New("open /srv/secret-path: input/output error"))
@@ -41,7 +41,7 @@ func TestRefusalsTellClientsNothingOfTheInside(t *testing.T) {
 	require.Contains(t, log.String(), "secret-path")
 }
 
-func TestRefusalsInTheClientsOwnSyntax(t *testing.T) {
+func TestErrorBodyMatchesClientSyntax(t *testing.T) {
 	hostile := "it's\x00 $(reboot)\r\nreboot\x1b[2J\u202e `x` \\ \"q\" é\xff"
 	reason := bootsrv.SanitizeLine(hostile)
 	require.Equal(t, "it's $(reboot) reboot [2J `x` \\ \"q\" é", reason)

@@ -96,7 +96,7 @@ func (get remoteGetter) requireFailure(t *testing.T, url string, kind lifecycle.
 	return err
 }
 
-func TestRemoteIsFreshThenAskedAgain(t *testing.T) {
+func TestRemoteIsRefetchedAfterTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: "one"}
 		get := newRemoteGetter(s, bootsrv.Limits{RemoteTTL: time.Minute})
@@ -111,7 +111,7 @@ func TestRemoteIsFreshThenAskedAgain(t *testing.T) {
 	})
 }
 
-func TestRemoteFetchesOnceForAll(t *testing.T) {
+func TestRemoteFetchIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: "one", takes: 3 * time.Second}
 		get := newRemoteGetter(s, bootsrv.Limits{})
@@ -138,7 +138,7 @@ func TestRemoteFetchesOnceForAll(t *testing.T) {
 	})
 }
 
-func TestRemoteServesTheOldOneWhenItsSourceFails(t *testing.T) {
+func TestRemoteServesStaleWhenSourceFails(t *testing.T) {
 	down := lifecycle.OpErrorf(lifecycle.Unavailable, "test", "connection refused")
 	for name, failure := range map[string]error{
 		"unavailable": down, "denied": lifecycle.OpErrorf(lifecycle.Denied, "test", "token expired"), "other": errors.New("disk full"),
@@ -184,7 +184,7 @@ func TestRemoteServesTheOldOneWhenItsSourceFails(t *testing.T) {
 }
 
 // Cached configs are served while the source hangs, however many fetches are queued.
-func TestRemoteServesTheOldOnesWhileItsSourceHangs(t *testing.T) {
+func TestRemoteServesStaleWhileSourceHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{data: "one"}
 		get := newRemoteGetter(s, bootsrv.Limits{})
@@ -220,7 +220,7 @@ func TestRemoteNotFoundIsAnAnswer(t *testing.T) {
 	})
 }
 
-func TestRemoteFailuresAreRememberedShortly(t *testing.T) {
+func TestRemoteFailuresAreCachedBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &scriptedSource{err: lifecycle.OpErrorf(lifecycle.NotFound, "test", "no such file")}
 		get := newRemoteGetter(s, bootsrv.Limits{})
@@ -354,7 +354,7 @@ func TestRemoteErrorsHaveNoSecrets(t *testing.T) {
 }
 
 // While an administrator has to correct a problem, the node is told to wait, not to give up.
-func TestRemoteKinds(t *testing.T) {
+func TestRemoteErrorStatuses(t *testing.T) {
 	for from, to := range map[lifecycle.Kind]lifecycle.Kind{
 		lifecycle.Invalid: lifecycle.Precondition, lifecycle.Denied: lifecycle.Precondition,
 		lifecycle.Unauthenticated: lifecycle.Precondition, lifecycle.Canceled: lifecycle.Precondition,

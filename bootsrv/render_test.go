@@ -14,7 +14,7 @@ func TestBaseIPv6(t *testing.T) {
 	c.requireResponse(c.get("10.0.0.1", "/kickstart/same.ks"), 200, "all of http://[fd00::1]:8080")
 }
 
-func TestKnownForgetsTheOlderHalf(t *testing.T) {
+func TestDigestSetEvictsOlderHalf(t *testing.T) {
 	k := bootsrv.NewDigestSet(10)
 	digest := func(i int) [32]byte { return [32]byte{byte(i), byte(i >> 8)} }
 	for i := range 1_000 {

@@ -168,7 +168,7 @@ func TestDeadlinesDoNotOutliveTheRequest(t *testing.T) {
 	})
 }
 
-func TestFileTag(t *testing.T) {
+func TestFileETag(t *testing.T) {
 	require.Equal(t, `"1-2-3"`, bootsrv.FileETag("1-2-3"))
 	for _, version := range []string{`a"b`, "a b", "a\nb", "é"} {
 		require.Regexp(t, `^"[0-9a-f]{64}"$`, bootsrv.FileETag(version))

@@ -60,7 +60,7 @@ func TestRoute(t *testing.T) {
 	}
 }
 
-func TestRouteRefusesWhatIsNoPlainName(t *testing.T) {
+func TestRouteRefusesInvalidNames(t *testing.T) {
 	for _, target := range []string{
 		"/", "/kickstart", "/kickstart/", "/kickstart//", "//kickstart/a", "/kickstart/a/", "/kickstart/a/b", "/Kickstart/a",
 		"/kickstart/.", "/kickstart/..", "/kickstart/%2e%2e", "/kickstart/%2E", "/kickstart/..%2f..%2fetc%2fpasswd",

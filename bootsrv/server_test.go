@@ -47,7 +47,7 @@ func TestGate(t *testing.T) {
 	require.Equal(t, "by token", heard.recordedFetches()[1].Note)
 }
 
-func TestWhatIsNotConfiguredIsNotThere(t *testing.T) {
+func TestUnconfiguredEndpointsReturn404(t *testing.T) {
 	s := bootsrv.New(bootsrv.Config{})
 	for _, path := range []string{"/kickstart/a", "/ztp/script", "/ignition/bin", "/ignition/a", "/install/head/cw-install",
 		"/install/repo", "/install/client/download/a"} {
@@ -57,7 +57,7 @@ func TestWhatIsNotConfiguredIsNotThere(t *testing.T) {
 	}
 }
 
-func TestConfigThatCannotBe(t *testing.T) {
+func TestInvalidConfig(t *testing.T) {
 	for name, cfg := range map[string]bootsrv.Config{
 		"base":       {BaseURL: "head"},
 		"credential": {BaseURL: "https://u:hunter2@head"},

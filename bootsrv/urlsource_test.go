@@ -355,7 +355,7 @@ func TestURLSourceCertificate(t *testing.T) {
 }
 
 // No proxy of the environment is asked: it would resolve names for us.
-func TestURLSourceKnowsNoProxy(t *testing.T) {
+func TestURLSourceIgnoresProxy(t *testing.T) {
 	require.Nil(t, bootsrv.Egress{}.Transport(nil).Proxy)
 }
 

@@ -135,7 +135,7 @@ func (t *recordingTokenSource) Token(_ context.Context, fresh bool) (lifecycle.S
 	return lifecycle.NewSecret("canary-stale"), nil
 }
 
-func TestClientKinds(t *testing.T) {
+func TestClientErrorKinds(t *testing.T) {
 	get := func(ctx context.Context, c *bss.Client) error { _, err := c.Get(ctx, xname); return err }
 	patch := func(ctx context.Context, c *bss.Client) error {
 		return c.Patch(ctx, bss.Patch{Host: xname, Params: "a=b"})
@@ -188,7 +188,7 @@ func TestClientKinds(t *testing.T) {
 	}
 }
 
-func TestClientChecksBeforeItAsks(t *testing.T) {
+func TestClientValidatesBeforeSending(t *testing.T) {
 	c := newClientForHandler(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("asked") }))
 	_, err := c.Get(t.Context(), "a\nb")
 	require.ErrorIs(t, err, lifecycle.Invalid)

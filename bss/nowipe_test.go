@@ -72,7 +72,7 @@ func TestDisarmIsReadBack(t *testing.T) {
 	})
 }
 
-func TestArmRefusesWhatIsNoNode(t *testing.T) {
+func TestArmRefusesInvalidHost(t *testing.T) {
 	api := newFakeService(bss.Entry{Hosts: []string{bss.Global}, Params: "metal.no-wipe=1"}, bss.Entry{Hosts: []string{"Default"}})
 	for _, name := range []string{bss.Global, "Default", "", "ncn-w001", "x3000c0s7b0", xname + "," + xname} {
 		require.ErrorIs(t, bss.Arm(t.Context(), api, name), lifecycle.Invalid, name)

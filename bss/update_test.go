@@ -120,7 +120,7 @@ func TestUpdateRepairsLostWrites(t *testing.T) {
 	}
 }
 
-func TestUpdateRepairsWhatAnotherWriterOverwrote(t *testing.T) {
+func TestUpdateRepairsOverwrittenFields(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		api := newFakeService(newWorkerEntry())
 		api.onPatch = func(n int, apply func() error) error {
@@ -142,7 +142,7 @@ func TestUpdateRepairsWhatAnotherWriterOverwrote(t *testing.T) {
 
 var errLost = lifecycle.Errorf(lifecycle.Unknown, "toy", xname, "the answer was lost")
 
-func TestUpdateLooksAfterALostReply(t *testing.T) {
+func TestUpdateReadsBackAfterLostReply(t *testing.T) {
 	for name, kind := range map[string]lifecycle.Kind{"unknown": lifecycle.Unknown, "unavailable": lifecycle.Unavailable} {
 		runInSynctest(t, name+", it happened", func(t *testing.T) {
 			api := newFakeService(newWorkerEntry())

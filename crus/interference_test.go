@@ -193,7 +193,7 @@ func TestHangingHealthCheckFailsTheNode(t *testing.T) {
 }
 
 // Whenever an operator acts, no job is killed, and all nodes end in service.
-func TestRequestsAtAnyTime(t *testing.T) {
+func TestOperatorRequestsAreSafeAtAnyTime(t *testing.T) {
 	for _, action := range []string{"cancel", "pause"} {
 		for at := time.Duration(0); at < 12*time.Minute; at += 37 * time.Second {
 			t.Run(fmt.Sprint(action, " at ", at), func(t *testing.T) {

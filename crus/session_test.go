@@ -70,8 +70,8 @@ func requireUpgraded(t *testing.T, c *fakes.Compute, failed ...string) {
 	}
 }
 
-// TestDefectsOfTheOriginal has one case for each known defect of the original CRUS, which shows that this one does not have it.
-func TestDefectsOfTheOriginal(t *testing.T) {
+// TestKnownDefectsOfOriginalCRUS has one case for each known defect of the original CRUS, which shows that this one does not have it.
+func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 	for name, test := range map[string]func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string){
 		"01 waits for ever for a job or a boot": func(t *testing.T, w *fakes.Cluster, c *fakes.Compute, nodes []string) {
 			c.RunJobs(nodes[0], 1000*time.Hour)
@@ -311,8 +311,8 @@ func TestLostDrains(t *testing.T) {
 	}
 }
 
-// TestAnswersThatMakeNoSense has a service refuse one call during the first step's reboot, and one at its end, like a restarting gateway. The nodes still return to service.
-func TestAnswersThatMakeNoSense(t *testing.T) {
+// TestInvalidResponses has a service refuse one call during the first step's reboot, and one at its end, like a restarting gateway. The nodes still return to service.
+func TestInvalidResponses(t *testing.T) {
 	for _, op := range []fakes.Op{fakes.GroupRead, fakes.GroupChange} {
 		synctest.Test(t, func(t *testing.T) {
 			w, c := newTestCluster(t, 8)
@@ -351,8 +351,8 @@ func TestStoppedWhileJobsRun(t *testing.T) {
 	})
 }
 
-// TestFailedNodesAgain upgrades the failed nodes after their repair, with a session whose starting group is the failed group.
-func TestFailedNodesAgain(t *testing.T) {
+// TestUpgradeOfRepairedFailedNodes upgrades the failed nodes after their repair, with a session whose starting group is the failed group.
+func TestUpgradeOfRepairedFailedNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 8)
 		c.SetBootFault(c.Nodes()[1], fakes.NotConfigured)

@@ -118,7 +118,7 @@ func TestRandomMembers(t *testing.T) {
 	require.Greater(t, allowed, 1000)
 }
 
-func TestForecastOfMembersThatAreOut(t *testing.T) {
+func TestForecastWithUnavailableMembers(t *testing.T) {
 	members := newHealthyVoters(3)
 	now, while := etcd.ForecastTolerance(members[1:], members) // the first has left already
 	require.Equal(t, 0, now)
@@ -130,7 +130,7 @@ func TestForecastOfMembersThatAreOut(t *testing.T) {
 	require.False(t, members[2].Healthy, "the caller's members stay as they are")
 }
 
-func TestMayLeaveRefuses(t *testing.T) {
+func TestCheckCanLeaveRefuses(t *testing.T) {
 	for name, row := range map[string]struct {
 		members int
 		change  func([]etcd.Member) []etcd.Member
@@ -163,7 +163,7 @@ func TestMayLeaveRefuses(t *testing.T) {
 	require.ErrorIs(t, etcd.CheckCanLeave(moved, newHealthyVoters(3)[0]), lifecycle.Conflict)
 }
 
-func TestFind(t *testing.T) {
+func TestFindMember(t *testing.T) {
 	members := newHealthyVoters(3)
 	members[1].Name = ""
 	for _, row := range []struct {
@@ -300,7 +300,7 @@ func TestLeaveWaitsForOtherMembers(t *testing.T) {
 	})
 }
 
-func TestHopelessRefusalsDoNotWait(t *testing.T) {
+func TestPermanentRefusalsDoNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := memetcd.New(newHealthyVoters(2)...)
 		members, err := c.Members(t.Context())

@@ -370,7 +370,7 @@ func TestDirNotJSON(t *testing.T) {
 }
 
 // While another process holds the file, Signal waits no longer than the caller's deadline and its own timeout.
-func TestDirAskWaits(t *testing.T) {
+func TestDirSignalWaitIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	j, _ := beginTestRun(t, journal.OSFS(), dir)
 	require.NoError(t, os.Mkdir(filepath.Join(dir, "requests"), 0o700))

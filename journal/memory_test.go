@@ -22,7 +22,7 @@ func TestMemoryConforms(t *testing.T) {
 	})
 }
 
-func TestMemoryItself(t *testing.T) {
+func TestMemoryZeroValue(t *testing.T) {
 	var m journal.Memory
 	lease, err := m.Acquire(t.Context(), host, "r1", "")
 	require.NoError(t, err)

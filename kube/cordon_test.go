@@ -89,7 +89,7 @@ func TestUncordonByHand(t *testing.T) {
 }
 
 // When somebody uncordons a node and cordons it again with kubectl, our annotation is left, but the cordon is theirs.
-func TestMarkUnderAnotherCordon(t *testing.T) {
+func TestStaleMarkDoesNotClaimForeignCordon(t *testing.T) {
 	c := newStubAPI()
 	require.NoError(t, kube.Cordon(t.Context(), c, here))
 	c.nodes[here].CordonManager = "kubectl"
@@ -201,7 +201,7 @@ func TestCordonWithoutAnswer(t *testing.T) {
 	})
 }
 
-func TestOut(t *testing.T) {
+func TestUnavailableNodes(t *testing.T) {
 	c := newStubAPI("ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004", "ncn-w005")
 	require.NoError(t, kube.Cordon(t.Context(), c, "ncn-w002", kube.WithOwner("the night shift")))
 	c.nodes["ncn-w003"].Unschedulable = true
@@ -222,7 +222,7 @@ func TestOut(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-func TestReady(t *testing.T) {
+func TestWaitReady(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI("other")
 		time.AfterFunc(10*time.Second, func() {

@@ -76,7 +76,7 @@ func TestDrainEmptiesTheNode(t *testing.T) {
 }
 
 // Drain treats every pod as kubectl drain does, except where documented.
-func TestFates(t *testing.T) {
+func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 	const evict, skip, wait, refuse = kube.BehaviorEvict, kube.BehaviorSkip, kube.BehaviorWait, kube.BehaviorRefuse
 	local := kube.WithPolicy(kube.Policy{EmptyDir: true})
 	rule := func(a kube.Action) kube.Option {
@@ -262,7 +262,7 @@ func TestDeleteRule(t *testing.T) {
 	})
 }
 
-func TestGrace(t *testing.T) {
+func TestDrainGracePeriod(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := &graceRecorder{stubAPI: newStubAPI().addPods(newWebPods(1)...)}
 		n := int64(7)
@@ -308,7 +308,7 @@ func TestReplacedUnderItsName(t *testing.T) {
 }
 
 // An answer that a pod is gone is ignored while a live list contains the pod.
-func TestGoneNeedsALiveList(t *testing.T) {
+func TestGonePodIsConfirmedByLiveList(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(1)...)
 		c.before = func(verb, name string) error {
@@ -344,7 +344,7 @@ func unavailableError(verb, name string) error {
 	return lifecycle.OpErrorf(lifecycle.Unavailable, "toy", "%s %s: connection refused", verb, name)
 }
 
-func TestServerAwayInTheMiddle(t *testing.T) {
+func TestServerUnavailableDuringDrain(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(300)...)
 		c.latency = 100 * time.Millisecond
@@ -382,7 +382,7 @@ func TestServerWithAnOlderState(t *testing.T) {
 }
 
 // Drain also waits for a server that is unavailable at the beginning.
-func TestServerAwayAtFirst(t *testing.T) {
+func TestServerUnavailableAtStart(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
 		c.before = unavailableError
@@ -395,7 +395,7 @@ func TestServerAwayAtFirst(t *testing.T) {
 	})
 }
 
-func TestWatchForgotten(t *testing.T) {
+func TestDrainSurvivesBrokenWatch(t *testing.T) {
 	for name, spoil := range map[string]func(*stubAPI){
 		"gone":    func(c *stubAPI) { c.oldest = c.version + 5 },
 		"deaf":    func(c *stubAPI) { c.deaf = true },
@@ -513,7 +513,7 @@ func TestFinalizer(t *testing.T) {
 func alwaysPoweredOff(context.Context) (bool, error) { return true, nil }
 
 // No pod object is removed while its containers may run, because a StatefulSet would start a duplicate.
-func TestNoDuplicates(t *testing.T) {
+func TestDrainStartsNoDuplicatePods(t *testing.T) {
 	for name, row := range map[string]struct {
 		proof   func(context.Context) (bool, error)
 		status  string
@@ -562,7 +562,7 @@ func TestNoDuplicates(t *testing.T) {
 	}
 }
 
-func TestProofIsAskedOncePerPoll(t *testing.T) {
+func TestPowerOffProofIsCheckedOncePerPoll(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(20)...)
 		c.dead = true
@@ -679,7 +679,7 @@ func TestLatePod(t *testing.T) {
 }
 
 // A pod of kubectl debug on the node does not end the drain: it is reported as a blocker.
-func TestDebuggedMeanwhile(t *testing.T) {
+func TestDebugPodIsReportedAsBlocker(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
 		c.ends = 20 * time.Second
@@ -835,7 +835,7 @@ func TestNoSlotIsFree(t *testing.T) {
 	})
 }
 
-func TestProgress(t *testing.T) {
+func TestDrainProgress(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(3)...).addPods(newTestPod("shop/agent", "DaemonSet/agent"))
 		c.ends = 3 * time.Second
@@ -850,7 +850,7 @@ func TestProgress(t *testing.T) {
 }
 
 // In a run, the run owns the cordon, and its observers receive the progress.
-func TestInARun(t *testing.T) {
+func TestDrainInRunOwnsCordon(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(2)...)
 		c.budgets = []kube.Budget{newTestBudget("web", "web", 0, 2, 1, 2)}
@@ -904,7 +904,7 @@ func TestRegisteredAnewDuringTheDrain(t *testing.T) {
 }
 
 // An old proof that the machine is off is refused, because somebody may have turned the machine on since.
-func TestOldProofCountsForNothing(t *testing.T) {
+func TestStalePowerOffProofIsRefused(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/db-0", "StatefulSet/db", markDeleting))
 		c.dead = true

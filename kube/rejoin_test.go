@@ -89,7 +89,7 @@ func TestRemoveAndRejoin(t *testing.T) {
 	})
 }
 
-func TestRejoined(t *testing.T) {
+func TestHasRejoined(t *testing.T) {
 	c := newAPIWithLabeledNode()
 	m, err := kube.SnapshotNode(t.Context(), c, here)
 	require.NoError(t, err)
@@ -112,7 +112,7 @@ func TestRejoined(t *testing.T) {
 }
 
 // SnapshotNode records another owner's cordon, but not the caller's.
-func TestRememberCordon(t *testing.T) {
+func TestSnapshotNodeRecordsForeignCordon(t *testing.T) {
 	for name, row := range map[string]struct {
 		cordoned bool
 		mark     string
@@ -185,7 +185,7 @@ func TestRemoveStartsNoDuplicates(t *testing.T) {
 }
 
 // RemoveNode retries when the proof is temporarily unavailable.
-func TestRemoveAsksForTheProofAgain(t *testing.T) {
+func TestRemoveNodeRechecksPowerOffProof(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
 		c := newStubAPI().addPods(newTestPod("shop/a-0", "StatefulSet/a"))
 		m, err := kube.SnapshotNode(t.Context(), c, here)

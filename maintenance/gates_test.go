@@ -102,7 +102,7 @@ func TestSessionOnAControlPlaneWithoutBSS(t *testing.T) {
 	})
 }
 
-func TestSessionAsksTheGateBeforeEachAction(t *testing.T) {
+func TestSessionChecksGateBeforeEachAction(t *testing.T) {
 	onNineNodes(t, func(t *testing.T, w *fakes.Cluster) {
 		ran := false
 		_, err := runSession(t, w, w.Site(), map[string]maintenance.Plugin{

@@ -312,7 +312,7 @@ func TestSecondSessionForTheSameTime(t *testing.T) {
 }
 
 // A session waits for a host that somebody else took out of service, and says so.
-func TestHostThatIsOut(t *testing.T) {
+func TestHostOutOfService(t *testing.T) {
 	runInSynctest(t, fakes.Layout{Workers: 3}, func(ctx context.Context, t *testing.T, s *testCluster) {
 		m := s.newSessionService(ctx, s.Journal())
 		s.TakeOutOfService("ops", "a broken DIMM", "ncn-w002")
@@ -381,7 +381,7 @@ func TestOwnCordonIsNoReasonToWait(t *testing.T) {
 }
 
 // Reboots and rebuilds are part of the host's run, whichever plug-ins stand before and after them.
-func TestVerbs(t *testing.T) {
+func TestRebootAndRebuildArePartOfHostRun(t *testing.T) {
 	for verb, generation := range map[string]int{"reboot": 1, "rebuild": 2} {
 		t.Run(verb, func(t *testing.T) {
 			runInSynctest(t, fakes.Layout{Workers: 2}, func(ctx context.Context, t *testing.T, s *testCluster) {

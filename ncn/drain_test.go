@@ -62,7 +62,7 @@ func TestDrainAndUncordon(t *testing.T) {
 }
 
 // A worker that was removed from Kubernetes is out, though Kubernetes does not list it.
-func TestOutNamesRemovedNodes(t *testing.T) {
+func TestUnavailableNodesIncludeRemovedNodes(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.RemoveNode("ncn-w001")
 		out, err := w.Site().UnavailableNodes(t.Context())
@@ -126,7 +126,7 @@ func TestRolloutErrorHasTheCause(t *testing.T) {
 }
 
 // A run that waits until another worker can take the pods is canceled at once.
-func TestCancelWhileWaitingForRoom(t *testing.T) {
+func TestCancelWhileWaitingForCapacity(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		k.Cordon("ncn-w002", "ops")
 		k.Cordon("ncn-w003", "ops")
@@ -340,7 +340,7 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 }
 
 // A pod that runs on the node between its drain and its wipe is named: a person may be debugging.
-func TestWipeNamesWhoCameAfterTheDrain(t *testing.T) {
+func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
 		debugged := ncn.After("drain", func(string) []lifecycle.Step {
 			return []lifecycle.Step{{ID: "debug", Effect: lifecycle.Idempotent, Do: func(context.Context) error {

@@ -34,7 +34,7 @@ func countCalls(w *fakes.Cluster, op fakes.Op, detail string) int {
 }
 
 // A rebuild recovers from these faults, and ends in the same state as without them.
-func TestFaultsGotOver(t *testing.T) {
+func TestRebuildRecoversFromFaults(t *testing.T) {
 	const node = "ncn-w001"
 	for name, arm := range map[string]func(*fakes.Cluster){
 		"the BMC accepts off and ignores it":       func(w *fakes.Cluster) { w.Ignore(fakes.PowerSet.On(node)) },
@@ -80,7 +80,7 @@ func TestFaultsGotOver(t *testing.T) {
 }
 
 // Faults that end a rebuild: it says why, and leaves no node armed, unless the disarming fails too.
-func TestFaultsThatEnd(t *testing.T) {
+func TestFatalFaultsLeaveNoNodeArmed(t *testing.T) {
 	const node = "ncn-w001"
 	for name, c := range map[string]struct {
 		arm   func(*fakes.Cluster)

@@ -146,7 +146,7 @@ func TestProbesHaveADeadline(t *testing.T) {
 	}, aWorker)
 }
 
-func TestHardCutAsksTheGateAgain(t *testing.T) {
+func TestHardPowerOffRechecksGate(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		w.Machine(node).IgnoreShutdown()
 		boot, isFirst := w.Machine(node).BootID(), true
@@ -163,7 +163,7 @@ func TestHardCutAsksTheGateAgain(t *testing.T) {
 	}, aMaster, aStorage)
 }
 
-func TestUncordonAsksIsBack(t *testing.T) {
+func TestUncordonChecksIsBack(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		require.NoError(t, ncn.Drain(t.Context(), s.Host(node)))
 		s.HealthCommand = "nvidia-smi"

@@ -183,7 +183,7 @@ func TestRebootsFromTwoMachines(t *testing.T) {
 }
 
 // The cluster changes while a run is interrupted behind its gate.
-func TestGateIsAskedAgainAfterAResume(t *testing.T) {
+func TestGateIsRecheckedAfterResume(t *testing.T) {
 	for _, verb := range []verb{ncn.Reboot, ncn.Rebuild} {
 		forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 			boot := w.Machine(node).BootID()
@@ -314,7 +314,7 @@ func TestSilentKubeletIsNotBack(t *testing.T) {
 	}, aWorker)
 }
 
-func TestPowerOffAsksTheGate(t *testing.T) {
+func TestPowerOffChecksGate(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		turnOff(t, w, neighbourOf(node))
 		for _, verb := range []verb{ncn.PowerOff, ncn.PowerCycle} {

@@ -128,7 +128,7 @@ func TestPrepareEtcdOfOtherRoles(t *testing.T) {
 }
 
 // I1: etcd loses no second master, and the first master makes no new cluster.
-func TestMastersThatAreNeeded(t *testing.T) {
+func TestRequiredMastersAreNotTakenDown(t *testing.T) {
 	reboot := func(ctx context.Context, h ncn.Host) error { return ncn.Reboot(ctx, h) }
 	rebuild := func(ctx context.Context, h ncn.Host) error { return ncn.Rebuild(ctx, h, ncn.Master) }
 	for name, c := range map[string]struct {
@@ -185,7 +185,7 @@ func TestRebootOfAMaster(t *testing.T) {
 
 // A master that goes off after the plan was made, and which Kubernetes believes to be ready for 40 s, is seen before the
 // power-off.
-func TestRebootLooksAtTheMastersAgain(t *testing.T) {
+func TestRebootRechecksMasters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		site := w.Site()
@@ -418,7 +418,7 @@ func TestMasterWhoseDiskIsHeldJoinsAgain(t *testing.T) {
 }
 
 // The checks see a program that does not ask: a run that turns masters off.
-func TestCheckKnowsMastersThatAreNeeded(t *testing.T) {
+func TestInvariantsDetectLossOfRequiredMasters(t *testing.T) {
 	for name, c := range map[string]struct {
 		off  []string
 		want string
@@ -446,7 +446,7 @@ func TestCheckKnowsMastersThatAreNeeded(t *testing.T) {
 }
 
 // A master whose etcd stops after the plan was made, while its kubelet runs, is seen before the power-off.
-func TestRebootLooksAtEtcdAgain(t *testing.T) {
+func TestRebootRechecksEtcd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		site := w.Site()

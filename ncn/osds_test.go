@@ -90,7 +90,7 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 }
 
 // A run that fails before the boot that destroys the OSDs gives them back to Ceph, and leaves the node disarmed.
-func TestDestroyOSDsGivesBack(t *testing.T) {
+func TestFailedDestroyOSDsReturnsOSDsToCeph(t *testing.T) {
 	for _, step := range []string{"backup", "boot-device", "power-off"} {
 		t.Run(step, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -191,7 +191,7 @@ func TestRetryOfDestroyOSDs(t *testing.T) {
 }
 
 // A run that is killed while Ceph makes the new OSDs, and resumed, does not delete what they have on the node.
-func TestDestroyOSDsForgetsOnce(t *testing.T) {
+func TestResumedDestroyOSDsKeepsNewOSDFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
 		first := w.Journal().Controller("first")
@@ -238,7 +238,7 @@ func (r peeringCephRunner) Run(ctx context.Context, node lifecycle.Node, cmd lif
 }
 
 // Ceph cannot always tell at once whether stopped OSDs are empty. That does not end a rebuild whose data took hours to move.
-func TestDestroyOSDsAsksCephAgain(t *testing.T) {
+func TestDestroyOSDsRechecksCeph(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newFourStorageCluster(t)
 		site, times := w.Site(), 0

@@ -285,7 +285,7 @@ func TestWorkerIsNotErasedWithoutTheServicesOfItsBoot(t *testing.T) {
 	}
 }
 
-func TestStorageNodeGetsRoomAndCephsImages(t *testing.T) {
+func TestStorageNodeGetsDiskSpaceAndCephImages(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		m, cleaned := w.Machine("ncn-s002"), false
 		w.OnCall(func(c fakes.Call) error {

@@ -36,7 +36,7 @@ func TestCanceledRebuildKeepsTheHostKey(t *testing.T) {
 	}
 }
 
-func TestBootWithin(t *testing.T) {
+func TestWithBootTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		site := fakes.NewCluster(t, fakes.Layout{Workers: 1, POST: 3 * time.Minute}).Site()
 		began := time.Now()

@@ -19,7 +19,7 @@ import (
 
 // A restore that broke off can leave files with all of their content that are not as they were: tar sets the modes of
 // directories last, and has empty files in place of links until then. The next restore does not take that for done.
-func TestRestoreMendsEverything(t *testing.T) {
+func TestRestoreRepairsAllFiles(t *testing.T) {
 	const osd = "/var/lib/ceph/osd"
 	for name, tt := range map[string]struct {
 		path   string
@@ -58,7 +58,7 @@ func TestRestoreMendsEverything(t *testing.T) {
 }
 
 // An event reports the changes of a restore. Without changes, there is no event.
-func TestRestoreTellsWhatItChanges(t *testing.T) {
+func TestRestoreReportsChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site, m := w.Site(), w.Machine("ncn-w001")

@@ -221,7 +221,7 @@ func (c clockAheadChecks) Check(ctx context.Context, node lifecycle.Node, suite 
 }
 
 // A validation retries while services are starting, and after lost answers.
-func TestValidateFaultsGotOver(t *testing.T) {
+func TestValidateRecoversFromFaults(t *testing.T) {
 	for name, arm := range map[string]func(*fakes.Cluster){
 		"the servers are not up yet": func(w *fakes.Cluster) { w.Fail(fakes.GossRead.On("ncn-w001").Times(5), lifecycle.Unavailable) },
 		"a server hangs":             func(w *fakes.Cluster) { w.Hang(fakes.GossRead.On("ncn-w001")) },

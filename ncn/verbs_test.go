@@ -299,7 +299,7 @@ func TestDryRun(t *testing.T) {
 }
 
 // A user's own step is part of the plan, and of the plan that is made again when the run is resumed.
-func TestWithOwnStep(t *testing.T) {
+func TestWithCustomStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		site := w.Site()
@@ -331,7 +331,7 @@ func TestWithOwnStep(t *testing.T) {
 }
 
 // A user's own step may look at the node before its intent is in the journal.
-func TestOwnStepThatLooksFirst(t *testing.T) {
+func TestCustomStepReadsNodeBeforeIntent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1}) // fails the test when I14 is broken
 		w.HandleCommand("firmware", func(*fakes.Machine, []string, io.Reader, io.Writer, io.Writer) error { return nil })

@@ -248,7 +248,7 @@ func TestAnotherMachineRefusesItsWipe(t *testing.T) {
 }
 
 // The wipe goes on when another machine answers only for a moment, for example because an address moves.
-func TestAnotherMachineForAMoment(t *testing.T) {
+func TestWipeSurvivesBriefAnswerOfAnotherMachine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1, Erase: 10 * time.Minute})
 		looks, m := 0, w.Machine("ncn-w001")
@@ -269,8 +269,8 @@ func TestAnotherMachineForAMoment(t *testing.T) {
 	})
 }
 
-// As TestAnotherMachineForAMoment, with another machine that has host keys of its own, as every machine has.
-func TestAnotherHostKeyForAMoment(t *testing.T) {
+// As TestWipeSurvivesBriefAnswerOfAnotherMachine, with another machine that has host keys of its own, as every machine has.
+func TestWipeWithBrieflyChangedHostKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2, Erase: 10 * time.Minute})
 		began := false
@@ -308,7 +308,7 @@ func (r *truncatingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lif
 }
 
 // A list that was cut is refused, wherever: half of it would leave disks that count as erased (I3).
-func TestWipeOfACutList(t *testing.T) {
+func TestWipeRefusesTruncatedDiskList(t *testing.T) {
 	for lines, whole := 0, false; !whole; lines++ {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})

@@ -172,7 +172,7 @@ func TestFallbackError(t *testing.T) {
 }
 
 // The controller that succeeded is tried first for ten minutes. A boot override is read through the controller that wrote it.
-func TestFallbackRemembers(t *testing.T) {
+func TestFallbackPrefersLastWorkingController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := true
 		p := newChainFixture(newMachineOn(), func(_ context.Context, c powertest.Call) (bool, error) {
@@ -206,7 +206,7 @@ func TestFallbackRemembers(t *testing.T) {
 }
 
 // A transport that hangs leaves time for the next.
-func TestFallbackShares(t *testing.T) {
+func TestFallbackSplitsDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newChainFixture(newMachineOn(), hangFirstCalls(powertest.State, many), nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
@@ -237,7 +237,7 @@ func TestFallbackConforms(t *testing.T) {
 }
 
 // A Chain remembers a limited number of BMCs, and is safe for concurrent use.
-func TestFallbackMany(t *testing.T) {
+func TestFallbackMemoryIsBounded(t *testing.T) {
 	c := power.Fallback(newMachineOn())
 	var wg sync.WaitGroup
 	for g := range 4 {

@@ -157,7 +157,7 @@ func TestGuardReads(t *testing.T) {
 }
 
 // An override that cannot be recorded is refused.
-func TestGuardUnrecorded(t *testing.T) {
+func TestGuardRefusesUnrecordedOverride(t *testing.T) {
 	machine := newMachineOn()
 	full := errors.New("the disk is full")
 	ctl := power.Guard(machine, fixedLocks(power.Lock{Locked: true}), power.AllowLocked("policy"),

@@ -299,7 +299,7 @@ func TestProgress(t *testing.T) {
 }
 
 // Cycle leaves the machine off for the time of WithSettleTime.
-func TestSettle(t *testing.T) {
+func TestSettleTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMachineOn()
 		require.NoError(t, power.Cycle(t.Context(), m, node, power.WithSettleTime(42*time.Second)))
@@ -403,7 +403,7 @@ func TestMachineConforms(t *testing.T) {
 }
 
 // The suite checks that a BMC differs exactly as its Harness declares.
-func TestDifferences(t *testing.T) {
+func TestSuiteChecksDeclaredDifferences(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		machine *powertest.Machine
@@ -465,7 +465,7 @@ func (r *recordingTB) Fatalf(format string, args ...any) {
 }
 
 // The suite finds every fault: each of these machines has one.
-func TestSuiteFinds(t *testing.T) {
+func TestSuiteDetectsFaultyMachines(t *testing.T) {
 	itself := func(m *powertest.Machine) power.Controller { return m }
 	for _, tt := range []struct {
 		name, want string

@@ -127,7 +127,7 @@ func TestRoundTrip(t *testing.T) {
 }
 
 // age and zstd alone can open an archive, as documented.
-func TestByHand(t *testing.T) {
+func TestArchiveOpensWithAgeAndZstd(t *testing.T) {
 	public, private := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	m, err := backup.Create(t.Context(), agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}}), prefix, info, writeTar)
@@ -228,7 +228,7 @@ func TestInvalidConfig(t *testing.T) {
 type nonSealingWrapper struct{ backup.Store }
 
 // A wrapper that hides the Sealer does not cause archives to be stored unencrypted.
-func TestNeverPlain(t *testing.T) {
+func TestWrappedStoreNeverStoresPlaintext(t *testing.T) {
 	public, _ := newKeyPair(t)
 	disk := dirstore.New(dirstore.Config{Dir: t.TempDir()})
 	store := agecrypt.New(disk, agecrypt.Config{Recipients: []string{public}})
@@ -284,7 +284,7 @@ func TestOpenAuthenticates(t *testing.T) {
 }
 
 // I13: the configuration may be printed.
-func TestConfigHidesNothingItHas(t *testing.T) {
+func TestConfigIsSafeToPrint(t *testing.T) {
 	_, private := newKeyPair(t)
 	cfg := agecrypt.Config{Recipients: []string{"age1x"}, Identities: lifecycle.Credentials(keyCredentials{lifecycle.NewSecret(private)})}
 	var log bytes.Buffer

@@ -61,7 +61,7 @@ func (i earlyEOFReader) Read(p []byte) (int, error) {
 }
 
 // The suite detects each fault of a store.
-func TestFinds(t *testing.T) {
+func TestSuiteDetectsFaultyStores(t *testing.T) {
 	tests := map[string]struct {
 		store faultyStore
 		want  string

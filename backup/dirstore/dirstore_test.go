@@ -44,7 +44,7 @@ func listFileModes(t *testing.T, dir string) map[string]string {
 	return out
 }
 
-func TestPrivate(t *testing.T) {
+func TestFilePermissionsArePrivate(t *testing.T) {
 	dir := t.TempDir()
 	store := dirstore.New(dirstore.Config{Dir: dir})
 	require.NoError(t, store.Put(t.Context(), "a/b/secret", strings.NewReader("x")))
@@ -133,7 +133,7 @@ type errorReader struct{ err error }
 
 func (f errorReader) Read([]byte) (int, error) { return 0, f.err }
 
-func TestLeftovers(t *testing.T) {
+func TestStaleTempFilesAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	store := dirstore.New(dirstore.Config{Dir: dir})
 	require.NoError(t, os.Mkdir(filepath.Join(dir, ".tmp"), 0o700))

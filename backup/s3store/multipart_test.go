@@ -20,7 +20,7 @@ import (
 )
 
 // A stream of 100 MiB with unknown length needs no more memory than documented.
-func TestMemory(t *testing.T) {
+func TestPutMemoryIsBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("uploads a large object")
 	}
@@ -42,7 +42,7 @@ func TestMemory(t *testing.T) {
 }
 
 // At part boundaries, Put makes only the necessary requests and stores the content unchanged.
-func TestSizes(t *testing.T) {
+func TestPutAtPartBoundaries(t *testing.T) {
 	s, srv := newStoreAndServer(t, dialect{})
 	const size = 5 << 20
 	for n, parts := range map[int]int{0: 0, 1: 0, 64<<10 - 1: 0, 64 << 10: 0, 64<<10 + 1: 0, size - 1: 0, size: 0, size + 1: 2, 2 * size: 2, 2*size + 1: 3} {
@@ -122,7 +122,7 @@ func TestCanceled(t *testing.T) {
 	}
 }
 
-func TestRepeats(t *testing.T) {
+func TestPutRetriesFailedRequests(t *testing.T) {
 	for _, op := range []string{"PutObject", "UploadPart", "CompleteMultipartUpload", "CreateMultipartUpload", "HeadObject", "GetBucketAcl"} {
 		for name, f := range map[string]fault{"slow down": errorResponseFault(503, "SlowDown"), "cut": disconnectMidRequest, "damaged": errorResponseFault(400, "BadDigest")} {
 			t.Run(op+" "+name, func(t *testing.T) {
@@ -228,7 +228,7 @@ func TestAbortFails(t *testing.T) {
 }
 
 // An object that another writer stores between the check and the Put is a conflict, and is kept.
-func TestOvertaken(t *testing.T) {
+func TestPutConflictsWithConcurrentWriter(t *testing.T) {
 	for _, size := range []int64{100, 5<<20 + 1000} {
 		s, srv := newStoreAndServer(t, dialect{})
 		theirs := callbackReader(func() {

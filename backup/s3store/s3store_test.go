@@ -179,7 +179,7 @@ func TestBadConfig(t *testing.T) {
 	requireKind(t, lifecycle.Invalid, s3store.New(cfg).Put(t.Context(), strings.Repeat("k/", 450)+"k", strings.NewReader("")))
 }
 
-func TestKinds(t *testing.T) {
+func TestErrorKinds(t *testing.T) {
 	for _, tt := range []struct {
 		status int
 		code   string
@@ -270,7 +270,7 @@ func newStoreWithTransport(f roundTripFunc) *s3store.Store {
 }
 
 // I11: a request to a server that never answers times out.
-func TestStalled(t *testing.T) {
+func TestStalledServerTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tries, began := 0, time.Now()
 		s := newStoreWithTransport(func(r *http.Request) (*http.Response, error) {

@@ -138,7 +138,7 @@ func (f *recordingTB) Errorf(format string, args ...any) {
 func (f *recordingTB) Fatalf(format string, args ...any) { f.Errorf(format, args...) }
 
 // The suite reports each injected fault, and passes a correct content.
-func TestRunContentFinds(t *testing.T) {
+func TestRunContentDetectsFaults(t *testing.T) {
 	for fault, want := range map[string]string{
 		"":                    "",
 		"cleans names":        "an invalid name is NotFound",

@@ -291,7 +291,7 @@ func TestFetchCredentials(t *testing.T) {
 }
 
 // Redirects are not followed, because they could send the credentials to a host that is not allowed.
-func TestFetchAnswers(t *testing.T) {
+func TestFetchServerResponses(t *testing.T) {
 	other := startServer(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("it was redirected to") }))
 	for status, kind := range map[int]lifecycle.Kind{
 		301: lifecycle.Denied, 302: lifecycle.Denied, 307: lifecycle.Denied, 401: lifecycle.Denied, 403: lifecycle.Denied, 404: lifecycle.NotFound,

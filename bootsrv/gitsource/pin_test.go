@@ -23,7 +23,7 @@ func TestFetchPinOfCommit(t *testing.T) {
 }
 
 // Messages of the server do not count as content.
-func TestFetchServerSaysBusy(t *testing.T) {
+func TestFetchBusyServer(t *testing.T) {
 	r, _, _ := newSampleRepo(t)
 	say := func(w io.Writer) {
 		_ = pktline.NewEncoder(w).EncodeString("ERR the repository is under maintenance, try again later\n")
@@ -33,7 +33,7 @@ func TestFetchServerSaysBusy(t *testing.T) {
 	requireKind(t, lifecycle.Unavailable, err)
 }
 
-func TestFetchServerSaysBusyFirst(t *testing.T) {
+func TestFetchServerBusyAtFirst(t *testing.T) {
 	say := func(w io.Writer) {
 		_ = pktline.NewEncoder(w).EncodeString("ERR the repository is under maintenance, try again later\n")
 	}

@@ -91,7 +91,7 @@ func TestIgnitionOfTheLatestStableVersion(t *testing.T) {
 	}
 }
 
-func TestButaneIsKnownByItsContent(t *testing.T) {
+func TestButaneIsDetectedByContent(t *testing.T) {
 	for _, name := range []string{"node.yaml", "node.yml", "node.fcc", "node"} {
 		compiled, err := ignconf.New(ignconf.Config{}).Compile(name, []byte("# a node\nversion: 1.5.0\nvariant: fcos\n"))
 		require.NoError(t, err, name)
@@ -99,7 +99,7 @@ func TestButaneIsKnownByItsContent(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestCompileRefusesInvalidConfigs(t *testing.T) {
 	for name, test := range map[string]struct{ file, data, want string }{
 		"nothing":             {"a.ign", "", "a.ign is refused: it is empty"},
 		"no JSON":             {"a.ign", "{\n  \"ignition\": {,\n}", "line 2, column 17: invalid character ','"},
@@ -172,7 +172,7 @@ func TestTranslatedBytes(t *testing.T) {
 }
 
 // An error gives the position of a wrong value, but not the value.
-func TestNoValues(t *testing.T) {
+func TestErrorsOmitValues(t *testing.T) {
 	for _, data := range []string{
 		"variant: fcos\nversion: 1.5.0\npasswd:\n  users: hunter2\n",
 		"variant: fcos\nversion: 1.5.0\npasswd:\n  users:\n    - name: a\n      uid: hunter2\n",
@@ -187,7 +187,7 @@ func TestNoValues(t *testing.T) {
 	}
 }
 
-func TestReport(t *testing.T) {
+func TestWarnings(t *testing.T) {
 	c := ignconf.New(ignconf.Config{})
 	for name, test := range map[string]struct {
 		file, data string

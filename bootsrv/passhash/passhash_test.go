@@ -59,7 +59,7 @@ func TestCheck(t *testing.T) {
 }
 
 // A hash of the reference implementation: its README prints it for "password" and the salt "somesalt".
-func TestReference(t *testing.T) {
+func TestCheckAcceptsReferenceHash(t *testing.T) {
 	c := passhash.New(passhash.Config{Hash: lifecycle.NewSecret("$argon2id$v=19$m=65536,t=2,p=1$c29tZXNhbHQ$CTFhFdXPJO1aFaMaO6Mm5c8y7cJHAph8ArZWb2GRPPc")})
 	ok, err := c.Check(t.Context(), lifecycle.NewSecret("password"))
 	require.NoError(t, err)
@@ -67,7 +67,7 @@ func TestReference(t *testing.T) {
 }
 
 // A malformed hash accepts no password, and does not appear in errors.
-func TestHashes(t *testing.T) {
+func TestMalformedHashes(t *testing.T) {
 	sum := "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA"
 	for _, hash := range []string{
 		"", "plain", "-1", "$", "$argon2i$v=19$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum, "$argon2id$v=16$m=64,t=1,p=1$c2FsdHNhbHQ$" + sum,
@@ -93,7 +93,7 @@ func TestHashes(t *testing.T) {
 	require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err))
 }
 
-func TestEnded(t *testing.T) {
+func TestCheckWithCanceledContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	ok, err := passhash.New(passhash.Config{Hash: makeArgon2Hash(t, "x")}).Check(ctx, lifecycle.NewSecret("x"))
@@ -102,7 +102,7 @@ func TestEnded(t *testing.T) {
 }
 
 // Concurrent checks are limited, and a check that waits too long gets an error.
-func TestTurns(t *testing.T) {
+func TestConcurrentChecksAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := passhash.New(passhash.Config{Hash: makeBcryptHash(t, "x"), MaxConcurrent: 1, QueueTimeout: 3 * time.Second})
 		leave := passhash.AcquireSlot(c)

@@ -74,7 +74,7 @@ func convertBytes(t testing.TB, cfg rpmtar.Config, rpm []byte) ([]byte, error) {
 }
 
 // Packages that rpmbuild made from testdata/sample.spec convert, with each compression.
-func TestSample(t *testing.T) {
+func TestConvertRPMBuildPackages(t *testing.T) {
 	file := tarEntry{Kind: tar.TypeReg, Mode: 0o644, MTime: 1600000000, User: "root", Group: "root"}
 	dir := file.modifiedCopy(func(l *tarEntry) { l.Kind, l.Mode = tar.TypeDir, 0o755 })
 	at := func(l tarEntry, name string, change func(*tarEntry)) tarEntry {
@@ -150,7 +150,7 @@ func buildRPM(t testing.TB, compressor string, tags map[int]rpmpack.IndexEntry, 
 	return b.Bytes()
 }
 
-func TestPacked(t *testing.T) {
+func TestConvertGeneratedPackages(t *testing.T) {
 	long := strings.Repeat("n", 120) + "/" + strings.Repeat("m", 200)
 	files := []rpmpack.RPMFile{
 		{Name: "/usr/bin", Mode: 0o40755, MTime: 1, Owner: "root", Group: "root"},
@@ -183,7 +183,7 @@ func TestPacked(t *testing.T) {
 }
 
 // The error for an unsafe or damaged package names the problem.
-func TestRefused(t *testing.T) {
+func TestConvertRefusesUnsafePackages(t *testing.T) {
 	plain := func(name string) rpmpack.RPMFile { return rpmpack.RPMFile{Name: name, Mode: 0o644, Body: []byte("x")} }
 	link := func(name, target string) rpmpack.RPMFile {
 		return rpmpack.RPMFile{Name: name, Mode: 0o120777, Body: []byte(target)}
@@ -229,7 +229,7 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func TestBounds(t *testing.T) {
+func TestConvertLimits(t *testing.T) {
 	two := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/usr/a", Body: []byte("12345")}, rpmpack.RPMFile{Name: "/usr/b", Body: []byte("12345")})
 	for field, cfg := range map[string]rpmtar.Config{
 		"MaxHeaderBytes": {MaxHeaderBytes: 100}, "MaxEntries": {MaxEntries: 1}, "MaxBytes": {MaxBytes: 9}, "MaxNameBytes": {MaxNameBytes: 5},
@@ -253,7 +253,7 @@ func TestBounds(t *testing.T) {
 }
 
 // Data after the end of the payload count towards the limit, too.
-func TestBehindTheEnd(t *testing.T) {
+func TestTrailingDataCountsTowardLimit(t *testing.T) {
 	rpm := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
 	header, payload := splitHeaderAndPayload(t, rpm)
 	zip, err := gzip.NewReader(bytes.NewReader(payload))
@@ -345,7 +345,7 @@ func TestHeader(t *testing.T) {
 }
 
 // A package that is truncated anywhere is refused, and never mistaken for a smaller one.
-func TestCut(t *testing.T) {
+func TestTruncatedPackageIsRefused(t *testing.T) {
 	for _, name := range []string{"sample-w9.gzdio.rpm", "sample-w6.xzdio.rpm", "sample-w19.zstdio.rpm", "sample-w9.bzdio.rpm", "sample-w.ufdio.rpm"} {
 		rpm, err := os.ReadFile(filepath.Join("testdata", name))
 		require.NoError(t, err)
@@ -386,7 +386,7 @@ func (failingIO) Write([]byte) (int, error) {
 }
 
 // Errors of the reader, the writer and the context keep their kind: the package is not to blame.
-func TestNotThePackage(t *testing.T) {
+func TestIOErrorsKeepTheirKind(t *testing.T) {
 	rpm := buildRPM(t, "gzip", nil, rpmpack.RPMFile{Name: "/a", Body: []byte("x")})
 	c := rpmtar.New(rpmtar.Config{})
 	for at := range len(rpm) {

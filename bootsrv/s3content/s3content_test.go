@@ -467,7 +467,7 @@ func TestListThatDoesNotEnd(t *testing.T) {
 	requireKind(t, lifecycle.Unavailable, err)
 }
 
-func TestKeep(t *testing.T) {
+func TestStore(t *testing.T) {
 	write := func(text string) func(io.Writer) error {
 		return func(w io.Writer) error { _, err := io.WriteString(w, text); return err }
 	}
@@ -557,7 +557,7 @@ func TestKeep(t *testing.T) {
 }
 
 // Over TLS, an upload includes the content's digest.
-func TestKeepOverTLS(t *testing.T) {
+func TestStoreOverTLS(t *testing.T) {
 	s := newFakeS3()
 	srv := httptest.NewTLSServer(s)
 	t.Cleanup(srv.Close)

@@ -31,7 +31,7 @@ func TestOneEndpoint(t *testing.T) {
 	require.Equal(t, 1, etcd.FaultTolerance(members), "%+v", members)
 }
 
-func TestMembersThatAnswerAndAreNotHealthy(t *testing.T) {
+func TestReachableUnhealthyMembers(t *testing.T) {
 	for name, row := range map[string]struct {
 		fault func(*grpcMember)
 		want  string
@@ -109,7 +109,7 @@ func TestConfigErrors(t *testing.T) {
 	}
 }
 
-func TestNobodyAnswers(t *testing.T) {
+func TestAllEndpointsUnreachable(t *testing.T) {
 	began := time.Now()
 	_, err := newTestClient("http://127.0.0.1:1", "http://127.0.0.1:2").Members(t.Context())
 	require.ErrorIs(t, err, lifecycle.Unavailable)

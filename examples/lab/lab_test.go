@@ -487,7 +487,7 @@ func TestFaultsFromOutside(t *testing.T) {
 }
 
 // Nobody gets in without what the site file leads to.
-func TestStrangersAreRefused(t *testing.T) {
+func TestUnknownClientsAreRefused(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	dir := filepath.Dir(l.SiteFile())
 	require.Equal(t, http.StatusUnauthorized, callControlAPI(t, s, http.MethodGet, "/apis/bss/boot/v1/bootparameters", "", nil))
@@ -542,7 +542,7 @@ func TestFaultsRefused(t *testing.T) {
 }
 
 // The control page can cordon a node as another person would, and undo that.
-func TestDoors(t *testing.T) {
+func TestControlPageCordonsAndUncordons(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
 	nodes := func() []lifecycle.Outage {
 		out, err := s.NCN.UnavailableNodes(t.Context())
@@ -588,7 +588,7 @@ func TestDoors(t *testing.T) {
 }
 
 // A node may be armed while a run in the directory's journal owns that, and at no other time.
-func TestVerdictKnowsTheJournal(t *testing.T) {
+func TestViolationsUseTheJournal(t *testing.T) {
 	const target = "ncn-w001"
 	l, s := startLab(t, lab.Config{Workers: 2, Speed: 1000})
 	stop := make(chan struct{})
@@ -615,7 +615,7 @@ func TestVerdictKnowsTheJournal(t *testing.T) {
 }
 
 // The lab notices that another program erases a node without a backup.
-func TestVerdictOnErasingWithoutABackup(t *testing.T) {
+func TestErasingWithoutBackupIsViolation(t *testing.T) {
 	const target = "ncn-w001"
 	_, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	stop := make(chan struct{})
@@ -660,7 +660,7 @@ func TestVerdictOnErasingWithoutABackup(t *testing.T) {
 }
 
 // A damaged journal cannot acquit anybody.
-func TestVerdictOnADamagedJournal(t *testing.T) {
+func TestViolationsWithDamagedJournal(t *testing.T) {
 	l, s := startLab(t, lab.Config{Workers: 1, Speed: 1000})
 	require.Empty(t, l.Violations())
 	runs := filepath.Join(s.File.Journal, "runs")
@@ -673,7 +673,7 @@ func TestVerdictOnADamagedJournal(t *testing.T) {
 }
 
 // A second lab in the same directory is a new cluster; what programs keep there stays.
-func TestStartAgain(t *testing.T) {
+func TestRestartInSameDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "lab")
 	first, s := startLab(t, lab.Config{Dir: dir, Workers: 1, Speed: 1000})
 	info, err := os.Stat(dir)

@@ -162,7 +162,7 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())
 }
 
-func TestWords(t *testing.T) {
+func TestTextFormatting(t *testing.T) {
 	a := &app{globalFlags: globalFlags{Site: "my site.yaml"}}
 	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --reason 'it'\''s late'`, a.formatCommand("cancel", "r-1", "--reason", "it's late"))
 	a.Site = defaultSite

@@ -133,7 +133,7 @@ func TestDoctorAcceptsASiteWithoutCPS(t *testing.T) {
 	})
 }
 
-func TestDoctorAsksNoGatesWithoutALogin(t *testing.T) {
+func TestDoctorSkipsGatesWithoutLogin(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
 		o.OnCall(func(c fakes.Call) error {
 			if c.Op == "exec" {

@@ -13,7 +13,7 @@ import (
 )
 
 // On a terminal, the job and each running host have a bar. Messages and ended hosts go above them.
-func TestBars(t *testing.T) {
+func TestProgressBars(t *testing.T) {
 	var out syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 	a.isInteractive = true
@@ -65,7 +65,7 @@ func TestWatchPrintsOnlyChanges(t *testing.T) {
 }
 
 // The reason of a wait is printed at once, after changes and every 30 s, but at most once a second.
-func TestWaitsAreToldSparsely(t *testing.T) {
+func TestWaitMessagesAreRateLimited(t *testing.T) {
 	var b progressBar
 	began := time.Now()
 	told := 0
@@ -95,7 +95,7 @@ func TestWaitsAreToldSparsely(t *testing.T) {
 }
 
 // With --quiet, a step that waits for longer than 30 s is told all the same.
-func TestQuietTellsLongWaits(t *testing.T) {
+func TestQuietReportsLongWaits(t *testing.T) {
 	var out syncBuffer
 	a := newApp(globalFlags{Quiet: true}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 	p := a.startProgress(t.Context(), nil)

@@ -130,7 +130,7 @@ func getBootOption(t *testing.T, c *client.Client, param byte) []byte {
 	return r.ParamData
 }
 
-func TestOnWire(t *testing.T) {
+func TestOnEvent(t *testing.T) {
 	for _, suite := range []int{3, 17} {
 		t.Run(fmt.Sprint(suite), func(t *testing.T) {
 			var s eventRecorder
@@ -341,7 +341,7 @@ func TestBackendHangs(t *testing.T) {
 	_ = c.Close(context.WithoutCancel(t.Context())) // nobody is there to answer
 }
 
-func TestInvalid(t *testing.T) {
+func TestInvalidConfig(t *testing.T) {
 	m := &powertest.Machine{}
 	for name, cfg := range map[string]fakebmc.Config{
 		"no backend":    {Username: "root"},
@@ -360,7 +360,7 @@ func TestInvalid(t *testing.T) {
 }
 
 // A thousand BMCs run in one process, and leak nothing after Close.
-func TestMany(t *testing.T) {
+func TestThousandBMCsLeakNothing(t *testing.T) {
 	const n = 1000
 	before := goleak.IgnoreCurrent()
 	m := &powertest.Machine{Initial: power.On}

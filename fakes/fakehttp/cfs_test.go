@@ -84,7 +84,7 @@ func TestConfigurationConforms(t *testing.T) {
 }
 
 // The client detects the API version once, and remembers it.
-func TestConfigurationIsAskedOnceForItsVersion(t *testing.T) {
+func TestCFSVersionIsQueriedOnce(t *testing.T) {
 	var mu sync.Mutex
 	var seen []string
 	old := fakes.New(fakes.Layout{Masters: 1, Workers: 1, Release: fakes.CSM14})

@@ -206,7 +206,7 @@ func TestFaultsOnTheWire(t *testing.T) {
 	require.Equal(t, []string{"bss.patch ncn-w001 two=2"}, details, "the world's own record")
 }
 
-func TestOnWire(t *testing.T) {
+func TestOnEvent(t *testing.T) {
 	var mu sync.Mutex
 	var events []fakehttp.Event
 	h := fakehttp.New(fakehttp.Config{

@@ -329,7 +329,7 @@ func FuzzBodies(f *testing.F) {
 }
 
 // JSON and protobuf bodies decode to the same object.
-func TestBodies(t *testing.T) {
+func TestJSONAndProtobufBodies(t *testing.T) {
 	for contentType, b := range map[string]string{
 		"application/json":                    `{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"p"}}`,
 		"application/json; charset=utf-8":     `{"kind":"Eviction","apiVersion":"policy/v1","metadata":{"name":"p"}}`,

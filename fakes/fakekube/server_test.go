@@ -541,7 +541,7 @@ func sendRequest(h http.Handler, method, path, body string, header ...string) *h
 	return w
 }
 
-func TestForms(t *testing.T) {
+func TestContentNegotiation(t *testing.T) {
 	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t)})
 	const proto, table = "application/vnd.kubernetes.protobuf", "application/json;as=Table;v=v1;g=meta.k8s.io"
 	for _, c := range []struct {
@@ -625,7 +625,7 @@ func TestTables(t *testing.T) {
 	require.Contains(t, rows, "db")
 }
 
-func TestReview(t *testing.T) {
+func TestAccessReview(t *testing.T) {
 	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t), Allow: func(verb, _, resource, _, _ string) bool {
 		return resource == "selfsubjectaccessreviews" || verb == "get"
 	}})
@@ -649,7 +649,7 @@ func TestLatency(t *testing.T) {
 }
 
 // OnEvent receives every request, with its verb and resource.
-func TestOnWire(t *testing.T) {
+func TestOnEvent(t *testing.T) {
 	var seen []string
 	h := fakekube.New(fakekube.Config{Cluster: newTestCluster(t), OnEvent: func(e fakekube.Event) {
 		seen = append(seen, fmt.Sprint(e.Method, " ", e.Path, " ", e.Verb, " ", e.Resource, " ", e.Status, " ", e.Body))

@@ -55,7 +55,7 @@ func TestEvents(t *testing.T) {
 	require.Equal(t, []int64{5, 5, 3, 3}, []int64{exit.In, exit.Out, exit.Err, int64(exit.Status)})
 }
 
-func TestAStrangerIsNotLetIn(t *testing.T) {
+func TestUnknownKeyIsRefused(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	r := sshrun.New(sshrun.Config{Signers: []ssh.Signer{newTestSigner(t, "stranger")}})
 	defer func() { require.NoError(t, r.Close()) }()
@@ -123,7 +123,7 @@ func TestAHangingCommandEndsWithItsCaller(t *testing.T) {
 	require.NoError(t, err)
 }
 
-func TestAFaultMeetsACommandByItsName(t *testing.T) {
+func TestFaultMatchesCommandByName(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	l.world.LoseReply(fakes.Exec.Command("ncn.inspect"))
 	require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.disks", "").Kind)
@@ -225,7 +225,7 @@ func TestARouteLeadsToTheOtherMachine(t *testing.T) {
 }
 
 // Hostile arguments never change the command text that the server receives, for any script.
-func TestTheWireSeesAConstantSetOfTexts(t *testing.T) {
+func TestCommandTextsAreConstant(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	known := map[string]bool{}
 	for _, text := range ncn.Scripts() {

@@ -14,7 +14,7 @@ import (
 )
 
 // Scripts cannot escape the sandbox. The first item of each pair is a real file or command of the machine that runs this test.
-func TestNothingReachesTheMachineUnderneath(t *testing.T) {
+func TestSandboxIsolatesTheHost(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
 	outside := t.TempDir()
 	canary := filepath.Join(outside, "canary")

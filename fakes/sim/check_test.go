@@ -109,7 +109,7 @@ func clusterFromContext(ctx context.Context) *fakes.Cluster {
 }
 
 // A killed controller makes no further calls.
-func TestKilledReachNothing(t *testing.T) {
+func TestKilledControllerMakesNoCalls(t *testing.T) {
 	kills := 0
 	runs := 50 / scale
 	if testing.Short() {
@@ -134,7 +134,7 @@ func TestKilledReachNothing(t *testing.T) {
 }
 
 // The error of a Work is in the result.
-func TestGivenUp(t *testing.T) {
+func TestWorkErrorIsInResult(t *testing.T) {
 	r := sim.Run(t, sim.Config{Layout: fakes.Layout{Release: fakes.CSM12, Workers: 1}, Work: func(ctx context.Context, p *sim.Process) error {
 		return errors.New("not today")
 	}})

@@ -27,7 +27,7 @@ func isConsistent(c *LRU[string, string]) bool {
 	return bytes == c.bytes && bytes <= c.max && c.queue.Len() == len(c.items)
 }
 
-func TestLRUKeepsWhatIsUsed(t *testing.T) {
+func TestLRUKeepsRecentlyUsedEntries(t *testing.T) {
 	c := newTestLRU(10, 100)
 	for i := range 10 {
 		c.Put(fmt.Sprint("old", i), "x", 100)

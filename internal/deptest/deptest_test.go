@@ -29,7 +29,7 @@ func listPackages(t *testing.T) map[string]deptest.Package {
 }
 
 // The arrows of the map: each package imports only those that its row names, of this module.
-func TestArrows(t *testing.T) {
+func TestAllowedImports(t *testing.T) {
 	arrows := map[string][]string{
 		"":                          {"internal/guard"},
 		"job":                       {"", "job/rollout", "journal", "internal/guard", "internal/randid"},
@@ -179,7 +179,7 @@ func TestArrows(t *testing.T) {
 }
 
 // Packages that this module must never add to a program.
-func TestForbiddenReach(t *testing.T) {
+func TestForbiddenDependencies(t *testing.T) {
 	for name, p := range listPackages(t) {
 		for what, why := range map[string]string{
 			"k8s.io":                      "only kube/kubeclient and fakes/fakekube may reach the Kubernetes client",

@@ -56,7 +56,7 @@ var (
 	form = httpx.Request{Method: http.MethodPost, Path: "/x", Form: url.Values{"a": {"b c"}}, Repeatable: true}
 )
 
-func TestKinds(t *testing.T) {
+func TestErrorKinds(t *testing.T) {
 	for _, tc := range []struct {
 		status      int
 		read, write lifecycle.Kind
@@ -135,7 +135,7 @@ func TestDecoding(t *testing.T) {
 	}
 }
 
-func TestOnlyWhatIsSafeIsRepeated(t *testing.T) {
+func TestOnlySafeRequestsAreRetried(t *testing.T) {
 	dial := &net.OpError{Op: "dial", Err: errors.New("connection refused")}
 	reset := &net.OpError{Op: "read", Err: errors.New("connection reset by peer")}
 	for _, tc := range []struct {
@@ -190,7 +190,7 @@ type failingReader struct{}
 func (failingReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
 // Half an answer of the first attempt must not pass for the answer of the last.
-func TestACutAnswerIsForgotten(t *testing.T) {
+func TestTruncatedResponseIsDiscardedOnRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := &fakeTransport{do: func(n int, _ *http.Request) (*http.Response, error) {
 			if n > 1 {
@@ -315,7 +315,7 @@ func TestTokens(t *testing.T) {
 	require.Zero(t, tr.n.Load())
 }
 
-func TestWhatIsSent(t *testing.T) {
+func TestRequestEncoding(t *testing.T) {
 	var mu sync.Mutex
 	var got []string
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -370,7 +370,7 @@ func TestSecretsStayOutOfErrors(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-func TestAnswersAreCapped(t *testing.T) {
+func TestResponseSizeIsLimited(t *testing.T) {
 	tr := newFixedTransport(200, "application/json", "["+strings.Repeat(" ", 100)+"]")
 	c := httpx.New(httpx.Config{Service: "S", URL: "https://gw", HTTP: &http.Client{Transport: tr}, MaxBytes: 100})
 	_, err := c.Do(t.Context(), get, nil)

@@ -371,7 +371,7 @@ func drainWithKubectl(ctx context.Context, clients kubernetes.Interface, node st
 }
 
 // Every kind of pod there is to kubectl's filters, and what they say of it: we say the same.
-func TestJudgesLikeKubectl(t *testing.T) {
+func TestClassifiesPodsLikeKubectl(t *testing.T) {
 	const node = "ncn-w001"
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	k := w.Kubernetes()

@@ -301,7 +301,7 @@ func requireSums(t *testing.T, r *sshrun.Runner, s *sshd, m backup.Manifest, dif
 
 // Missing files are reported, even if tar leaves out many; and a file that has less in it than it should, as when it is cut while
 // it is read, makes the backup fail.
-func TestScriptBackupTells(t *testing.T) {
+func TestScriptBackupReports(t *testing.T) {
 	s := startSSHD(t)
 	r := s.newRunner(t)
 	tr := createTestTree(t)
@@ -395,7 +395,7 @@ func TestScriptWipeRefuses(t *testing.T) {
 
 // Of several simultaneous processes, one takes the token (I5), and reads the list that came with it: not that of a driver who is
 // still sending his own (I3). A mkdir that waits holds the first process where it has not taken the token.
-func TestScriptWipeTogether(t *testing.T) {
+func TestScriptWipeConcurrently(t *testing.T) {
 	bin := t.TempDir()
 	require.NoError(t, os.WriteFile(bin+"/mkdir", []byte(`#!/bin/sh
 case $1 in

@@ -14,7 +14,7 @@ import (
 
 // Unavailable lists the whole cluster. A rollout calls Unavailable right before each start, and not while it is full
 // or waits for its time.
-func TestOutIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
+func TestUnavailableIsCalledOnlyWhenAHostCouldStart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls, starts []time.Time
 		r := rollout.Rollout{Hosts: hostNames(3), Policy: rollout.Policy{NotBefore: time.Now().Add(24 * time.Hour)}}

@@ -15,7 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle/journal"
 )
 
-func TestAmount(t *testing.T) {
+func TestIntOrPercent(t *testing.T) {
 	for text, want := range map[string]struct {
 		amount rollout.IntOrPercent
 		of     [4]int // 1, 10, 99, 10000 hosts
@@ -117,7 +117,7 @@ func TestWindow(t *testing.T) {
 }
 
 // Windows work in zones without summer time, and in the far past.
-func TestWindowElsewhere(t *testing.T) {
+func TestWindowInOtherZonesAndYears(t *testing.T) {
 	for _, zone := range []string{"Asia/Kolkata", "Pacific/Apia", "America/Sao_Paulo", "Antarctica/Troll", "UTC"} {
 		for _, year := range []int{1, 1900, 2011, 2026, 2100} {
 			for at := time.Date(year, 12, 28, 0, 0, 0, 0, time.UTC); at.Day() != 4; at = at.Add(97 * time.Minute) {
@@ -131,7 +131,7 @@ func TestWindowElsewhere(t *testing.T) {
 }
 
 // The rollout follows the schedule of Preview.
-func TestPreviewIsReality(t *testing.T) {
+func TestPreviewMatchesRun(t *testing.T) {
 	minutes := func(host string) time.Duration {
 		return time.Duration(20+(int(host[3]-'0')*7+int(host[2]-'0')*3)%25) * time.Minute
 	}
@@ -173,7 +173,7 @@ func TestPreviewIsReality(t *testing.T) {
 	}
 }
 
-func TestPreviewOfWhatCannotBe(t *testing.T) {
+func TestPreviewOfImpossibleRollout(t *testing.T) {
 	r := newTestFleet().newRollout(rollout.Policy{MaxConcurrent: 3, MaxUnavailable: rollout.IntOrPercent{Count: 4}}, hostNames(6))
 	hour := func(string) time.Duration { return time.Hour }
 	start := mustParseTime("2026-11-20T12:00:00Z")

@@ -124,7 +124,7 @@ func TestRolloutOfBrokenHosts(t *testing.T) {
 }
 
 // While Unavailable fails, no host is started, and the rollout halts after OutageDeadline.
-func TestRolloutOutFails(t *testing.T) {
+func TestRolloutUnavailableHookFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestFleet()
 		f.outErr = errors.New("connection refused")
@@ -432,7 +432,7 @@ func TestRolloutStops(t *testing.T) {
 }
 
 // Only one process drives a rollout.
-func TestRolloutIsHeld(t *testing.T) {
+func TestRolloutHasOneDriver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, j := newTestFleet(), journal.NewMemory()
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(3)), lifecycle.WithJournal(j.Controller("first")))

@@ -290,7 +290,7 @@ func TestToleratesCordon(t *testing.T) {
 }
 
 // CordonManager is the client that the server recorded, whatever the annotations are.
-func TestWhoCordoned(t *testing.T) {
+func TestCordonManager(t *testing.T) {
 	_, cfg := startTestServer(t, textHandler(200, `{"kind":"Node","apiVersion":"v1","spec":{"unschedulable":true},"metadata":{"name":"w1","managedFields":[
 		{"manager":"lifecycle","time":"2026-11-20T09:00:00Z","fieldsV1":{"f:metadata":{"f:annotations":{}}}},
 		{"manager":"kubectl","time":"2026-11-20T10:00:00Z","fieldsV1":{"f:spec":{"f:unschedulable":{}}}},

@@ -84,7 +84,7 @@ var (
 )
 
 // Each answer of the server has the right error kind.
-func TestAnswers(t *testing.T) {
+func TestErrorKinds(t *testing.T) {
 	type uses map[string]clientCall
 	reads, writes := uses{"read": read, "list": listAllPages, "object": convertObject, "watch": watch}, uses{"patch": patch, "remove": remove, "end": end, "evict": evict}
 	all := uses{"read": read, "list": listAllPages, "object": convertObject, "watch": watch, "patch": patch, "remove": remove, "end": end, "evict": evict}
@@ -156,7 +156,7 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-func TestWhatAnErrorCarries(t *testing.T) {
+func TestErrorDetails(t *testing.T) {
 	_, cfg := startTestServer(t, statusHandler(429, metav1.StatusReasonTooManyRequests, "needs 8 healthy pods and has 8 currently",
 		statusDetails(policyv1.DisruptionBudgetCause, 60)))
 	began := time.Now()

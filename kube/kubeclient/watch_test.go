@@ -87,7 +87,7 @@ func collectPodNames(changes *[]string) func(kube.PodChange) error {
 	}
 }
 
-func TestWatchTells(t *testing.T) {
+func TestWatchReportsPodChanges(t *testing.T) {
 	full := scriptedWatchHandler(false, 0, watchEventJSON("ADDED", "a"), bookmark, watchEventJSON("MODIFIED", "b"), watchEventJSON("DELETED", "a"))
 	forEachHTTPVersion(t, func(w http.ResponseWriter, r *http.Request) {
 		if got, want := r.URL.RequestURI(), "/api/v1/namespaces/ns/pods?allowWatchBookmarks=true&fieldSelector=spec.nodeName%3Dw1"+

@@ -134,7 +134,7 @@ func TestInventoryRefuses(t *testing.T) {
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
-func TestInventoryIsKeptForAWhile(t *testing.T) {
+func TestInventoryIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
 		inv := csm.NewInventory(csm.Config{Gateway: "https://gw.test", HTTP: newHandlerClient(func(w http.ResponseWriter, _ *http.Request) {
@@ -231,7 +231,7 @@ func newTestTokens(k *fakeKeycloak, c lifecycle.Credentials) *csm.Tokens {
 	return csm.NewTokens(csm.TokensConfig{Gateway: "https://gw.test/", HTTP: newHandlerClient(k.handleRequest), Credentials: c, Name: "admin-client"})
 }
 
-func TestTokensAreKeptUntilShortlyBeforeTheirEnd(t *testing.T) {
+func TestTokensAreCachedUntilNearExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &fakeKeycloak{expiry: "300", secret: "s1"}
 		tokens := newTestTokens(k, &stubCredentials{cred: lifecycle.Credential{Password: lifecycle.NewSecret("s1")}})
@@ -252,7 +252,7 @@ func TestTokensAreKeptUntilShortlyBeforeTheirEnd(t *testing.T) {
 	})
 }
 
-func TestTokensAreFetchedOnceForAll(t *testing.T) {
+func TestTokenFetchIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := &fakeKeycloak{expiry: "300", secret: "s1"}
 		tokens := newTestTokens(k, &stubCredentials{cred: lifecycle.Credential{Username: "me", Password: lifecycle.NewSecret("s1")}})

@@ -168,7 +168,7 @@ func TestGossClocks(t *testing.T) {
 }
 
 // Check ends at its deadline, and when the connection breaks.
-func TestGossEnds(t *testing.T) {
+func TestGossEndsOnDeadlineOrDisconnect(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := &http.Client{Transport: gossRoundTripFunc(func(r *http.Request) (*http.Response, error) {
 			<-r.Context().Done()

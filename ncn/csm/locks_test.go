@@ -121,7 +121,7 @@ func newCredential(user, password string) lifecycle.Credential {
 }
 
 // A reservation is the caller's own if HSM accepts the caller's key for it. Each component needs its own key.
-func TestReservationsOfOurs(t *testing.T) {
+func TestOwnReservations(t *testing.T) {
 	const dk = "x3000c0s7b0:dk:canary"
 	own := power.Lock{Reserved: true, OwnReservation: true}
 	for _, tt := range []struct {

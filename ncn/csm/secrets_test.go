@@ -439,7 +439,7 @@ func TestCache(t *testing.T) {
 }
 
 // Concurrent lookups share one request. An invalidation during that request also applies to its answer.
-func TestCacheUnderWay(t *testing.T) {
+func TestCacheSharesLookupInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := credentialMap{"a": newCredential("u", "old")}
 		source := &countingCredentials{Credentials: store, hold: make(chan struct{})}

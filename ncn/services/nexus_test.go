@@ -65,7 +65,7 @@ func TestNexusImagesMissing(t *testing.T) {
 }
 
 // A worker on which Nexus could not start is passed over; one must remain.
-func TestPullImagesWhere(t *testing.T) {
+func TestPullImagesSkipsUnschedulableWorkers(t *testing.T) {
 	for name, tt := range map[string]struct {
 		spoil func(*workerSite)
 		want  []string

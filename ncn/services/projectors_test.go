@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
-func TestRememberProjections(t *testing.T) {
+func TestReadProjections(t *testing.T) {
 	for name, tt := range map[string]struct {
 		list []services.Projector
 		had  bool
@@ -90,7 +90,7 @@ func (f *flakyProjection) Project(ctx context.Context, node string) error {
 }
 
 // I9: a request whose answer was lost is looked at, and not sent again; one that did not arrive is.
-func TestProjectUnsure(t *testing.T) {
+func TestRestoreProjectorAfterLostResponse(t *testing.T) {
 	had := services.Projections{Node: "ncn-w001", WasProjector: true}
 	for name, tt := range map[string]struct {
 		f     flakyProjection
@@ -117,7 +117,7 @@ func TestProjectUnsure(t *testing.T) {
 	}
 }
 
-func TestProjectNothing(t *testing.T) {
+func TestRestoreProjectorWithoutProjection(t *testing.T) {
 	s := &workerSite{}
 	require.NoError(t, services.RestoreProjector(t.Context(), s, services.Projections{Node: "ncn-w001"}))
 	require.NoError(t, services.RestoreProjector(t.Context(), nil, services.Projections{}))
@@ -126,7 +126,7 @@ func TestProjectNothing(t *testing.T) {
 }
 
 // A projector that starts slowly is waited for, and not asked for again.
-func TestProjectSlow(t *testing.T) {
+func TestRestoreProjectorSlow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &workerSite{projectors: []services.Projector{{Node: "ncn-w001", Pod: "p", State: "pending"}}}
 		s.scheduleChange(2*time.Minute, func() { s.projectors[0].State = "running" })

@@ -68,7 +68,7 @@ func TestPostgresLeaderStays(t *testing.T) {
 	}
 }
 
-func TestWithoutAcceptsOnlyTheNodesOwnFaults(t *testing.T) {
+func TestIgnoreFaultsOfAcceptsOnlyThatNode(t *testing.T) {
 	stop := func(k fakes.Kubernetes, node string) { k.StopKubelet(node) }
 	unschedule := func(k fakes.Kubernetes, node string) {
 		for _, name := range []string{"ncn-w001", "ncn-w002", "ncn-w003"} { // in place of anti-affinity

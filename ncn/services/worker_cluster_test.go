@@ -31,7 +31,7 @@ func newClusterWorker(t *testing.T) (*fakes.Cluster, rebuiltWorker) {
 	return w, rebuiltWorker{services.Worker{API: w.Kube(), Exec: w.Exec(), Inventory: w, Node: node}, w.CFS(), w.CPS()}
 }
 
-func TestWorldHolds(t *testing.T) {
+func TestChecksPassOnHealthyCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, worker := newClusterWorker(t)
 		p, err := runPreRebuildChecks(t.Context(), worker, services.WithTimeout(time.Minute))
@@ -48,7 +48,7 @@ func TestWorldHolds(t *testing.T) {
 }
 
 // Each check fails for its own reason when the world is broken in one place.
-func TestWorldBroken(t *testing.T) {
+func TestEachCheckDetectsItsFault(t *testing.T) {
 	service := func(name string) kube.PodRef { return kube.PodRef{Namespace: "services", Name: name} }
 	pod := func(name string, change func(*kube.Pod)) func(*testing.T, *fakes.Cluster) {
 		return func(_ *testing.T, w *fakes.Cluster) { w.Kubernetes().ChangePod(service(name), change) }
@@ -127,7 +127,7 @@ func TestWorldBroken(t *testing.T) {
 
 // A worker that loses power takes its etcd and Postgres members with it; that is seen, waited for, and passes once it is
 // back.
-func TestWorldLosesPower(t *testing.T) {
+func TestChecksWaitForWorkerAfterPowerLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, worker := newClusterWorker(t)
 		bmc := power.BMC{Host: w.Machine("ncn-w002").BMC()}
@@ -151,7 +151,7 @@ func TestWorldLosesPower(t *testing.T) {
 }
 
 // After a rebuild the projector is put back, and what is not up yet is named.
-func TestWorldAfter(t *testing.T) {
+func TestChecksAfterRebuild(t *testing.T) {
 	had := services.Projections{Node: "ncn-w001", WasProjector: true}
 	synctest.Test(t, func(t *testing.T) {
 		w, worker := newClusterWorker(t)

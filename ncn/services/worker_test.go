@@ -313,7 +313,7 @@ func TestPreRebuild(t *testing.T) {
 	require.JSONEq(t, `{"node":"ncn-w001","had":true}`, string(text))
 }
 
-func TestPreRebuildNotAsked(t *testing.T) {
+func TestPreRebuildWithoutCFSAndCPS(t *testing.T) {
 	_, w := newWorkerSite()
 	w.CFS, w.CPS, w.Node.XName = nil, nil, ""
 	p, err := runPreRebuildChecks(t.Context(), w)

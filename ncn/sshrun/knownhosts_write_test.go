@@ -157,7 +157,7 @@ func TestKeepHostKeysRefuses(t *testing.T) {
 }
 
 // Two Runners, like two processes, can store the keys of many nodes in one file concurrently.
-func TestKeepersTakeTurns(t *testing.T) {
+func TestKeepHostKeysIsSerialized(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "known_hosts")
 	runners := []*sshrun.Runner{newKnownHostsRunner(t, file), newKnownHostsRunner(t, file)}
 	var wg sync.WaitGroup

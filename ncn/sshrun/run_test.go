@@ -226,7 +226,7 @@ func TestASlowKeyLeavesTimeToConnect(t *testing.T) {
 }
 
 // When a cached key is refused after a rotation, the Runner looks the key up again.
-func TestARefusedKeyIsForgotten(t *testing.T) {
+func TestRefusedKeyIsInvalidated(t *testing.T) {
 	s := (&testServer{session: echoSession}).listenOnLoopback(t)
 	for _, tt := range []struct {
 		name      string

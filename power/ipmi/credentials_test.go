@@ -44,7 +44,7 @@ func (m *cachingCredentials) Invalidate(what string) {
 }
 
 // When a cache in front of the vault returns an old password, the Controller clears it and gets the new password.
-func TestForgets(t *testing.T) {
+func TestStalePasswordIsInvalidated(t *testing.T) {
 	for when, first := range map[string]bool{"at first": true, "later": false} {
 		t.Run(when, func(t *testing.T) {
 			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
@@ -81,7 +81,7 @@ func (r *bmcFixture) restartWithPassword(t *testing.T, password string) {
 }
 
 // When the vault has no newer password, the Controller does not log in a second time.
-func TestForgetsInVain(t *testing.T) {
+func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
 	r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{Credentials: m})
 	var setups atomic.Int32

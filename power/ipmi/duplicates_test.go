@@ -56,7 +56,7 @@ func TestRepeatedSetup(t *testing.T) {
 }
 
 // A BMC that computes RAKP message 3 otherwise (ipmitool's "intelplus" and "sun") refuses every login after message 2.
-func TestNoEndOfRefusedLogins(t *testing.T) {
+func TestBMCThatRefusesEveryLogin(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.Off}, ipmi.Config{}, func(c *fakebmc.Config) { c.Sessions = 64 })
 	front, err := net.ListenPacket("udp", "127.0.0.1:0")
 	require.NoError(t, err)

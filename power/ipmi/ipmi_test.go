@@ -196,7 +196,7 @@ func TestLostCommand(t *testing.T) {
 }
 
 // A lost query is retried.
-func TestLostQuestion(t *testing.T) {
+func TestLostQueryIsRetried(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, ipmi.Config{})
 	r.insertRelay(t, func(p fakebmc.Packet) fakebmc.Verdict {
 		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
@@ -534,7 +534,7 @@ func TestConcurrent(t *testing.T) {
 }
 
 // An operation that waits for its turn waits no longer than its context.
-func TestTurn(t *testing.T) {
+func TestQueuedOperationHonorsContext(t *testing.T) {
 	release := make(chan struct{})
 	entered := make(chan struct{}, 1)
 	m := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {

@@ -44,7 +44,7 @@ func countOpenSockets() (n int) {
 // After 10,000 operations on 50 BMCs at once, with lost answers, refusals and canceled calls, no session, socket or goroutine is
 // left. A leak would fill the four session slots of a BMC within its first five operations. A BMC may keep one session whose
 // setup was abandoned, until it expires after 60 seconds.
-func TestNothingIsLeft(t *testing.T) {
+func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes thousands of operations")
 	}

@@ -45,7 +45,7 @@ func (m *cachingCredentials) Invalidate(what string) {
 }
 
 // When a cache in front of the vault returns an old password, the Controller clears it and gets the new password.
-func TestForgets(t *testing.T) {
+func TestStalePasswordIsInvalidated(t *testing.T) {
 	for when, first := range map[string]bool{"at first": true, "later": false} {
 		t.Run(when, func(t *testing.T) {
 			m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
@@ -72,7 +72,7 @@ func TestForgets(t *testing.T) {
 }
 
 // When the vault has no newer password, the Controller does not log in a second time.
-func TestForgetsInVain(t *testing.T) {
+func TestUnchangedPasswordIsNotRetried(t *testing.T) {
 	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
 	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Credentials = m })
 	m.source = r.vault
@@ -87,7 +87,7 @@ func TestForgetsInVain(t *testing.T) {
 }
 
 // The cache is also cleared for BMCs that only support sessions.
-func TestForgetsSessionOnly(t *testing.T) {
+func TestStalePasswordIsInvalidatedWithSessionAuth(t *testing.T) {
 	m := &cachingCredentials{kept: map[string]lifecycle.Credential{}}
 	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{SessionOnly: true}, func(c *redfish.Config) { c.Credentials = m })
 	m.source = r.vault

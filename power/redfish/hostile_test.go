@@ -287,7 +287,7 @@ func TestTask(t *testing.T) {
 }
 
 // Of several Systems, only the one in Config.Systems is used.
-func TestWhichSystem(t *testing.T) {
+func TestSystemSelection(t *testing.T) {
 	two := jsonHandler(`{"Members":[{"@odata.id":"/redfish/v1/Systems/2"},{"@odata.id":"/redfish/v1/Systems/1"}]}`)
 	second := jsonHandler(`{"Id":"2","UUID":"BBBB","SerialNumber":"S2","PowerState":"Off"}`)
 	first := jsonHandler(`{"Id":"1","UUID":"AAAA","SerialNumber":"S1","PowerState":"On"}`)

@@ -77,7 +77,7 @@ func (f *fleet) countConnections() (now, crowded int) {
 }
 
 // Reading the state of 200 BMCs uses one socket for each, and Close leaves none.
-func TestSweep(t *testing.T) {
+func TestPollingManyBMCsLeaksNoSockets(t *testing.T) {
 	if testing.Short() {
 		t.Skip("queries many BMCs over TLS")
 	}
@@ -149,7 +149,7 @@ func BenchmarkSweep(b *testing.B) {
 }
 
 // Operations on one BMC run one after the other, and wait no longer than their context.
-func TestTurns(t *testing.T) {
+func TestOperationsAreSerializedPerBMC(t *testing.T) {
 	release, entered := make(chan struct{}), make(chan struct{}, 1)
 	m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 		if c.Op == powertest.State && c.N == 1 {
@@ -188,7 +188,7 @@ func TestTurns(t *testing.T) {
 }
 
 // A canceled call returns at once. If the command was sent, the error is Unknown.
-func TestGivingUp(t *testing.T) {
+func TestCanceledCallReturnsAtOnce(t *testing.T) {
 	hang := func(op powertest.Op) *powertest.Machine {
 		return &powertest.Machine{Initial: power.On, Hook: func(ctx context.Context, c powertest.Call) (bool, error) {
 			if c.Op != op {
@@ -279,7 +279,7 @@ func TestRoundTripper(t *testing.T) {
 }
 
 // No password is sent to a BMC with an untrusted certificate.
-func TestUntrusted(t *testing.T) {
+func TestUntrustedCertificateGetsNoPassword(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{}, func(c *redfish.Config) { c.Roots = nil })
 	err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
 	require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
@@ -295,7 +295,7 @@ func TestUntrusted(t *testing.T) {
 }
 
 // Fallback uses IPMI when Redfish fails.
-func TestTogether(t *testing.T) {
+func TestFallbackToIPMI(t *testing.T) {
 	for _, tt := range []struct {
 		name        string
 		personality fakebmc.Personality

@@ -210,7 +210,7 @@ func TestResetTypes(t *testing.T) {
 }
 
 // SetBoot tries the forms of the override in order.
-func TestBootLadder(t *testing.T) {
+func TestSetBootTriesVariantsInOrder(t *testing.T) {
 	const (
 		full = `{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideMode":"UEFI","BootSourceOverrideTarget":"Pxe"}}`
 		less = `{"Boot":{"BootSourceOverrideEnabled":"Once","BootSourceOverrideTarget":"Pxe"}}`
@@ -398,7 +398,7 @@ func dropFirstResponse(op powertest.Op) func(context.Context, powertest.Call) (b
 }
 
 // Each answer to a command has the right error kind.
-func TestKinds(t *testing.T) {
+func TestErrorKinds(t *testing.T) {
 	for backend, want := range map[lifecycle.Kind]lifecycle.Kind{
 		lifecycle.Precondition: lifecycle.Precondition, lifecycle.Invalid: lifecycle.Invalid, lifecycle.Denied: lifecycle.Denied,
 		lifecycle.Conflict: lifecycle.Conflict, lifecycle.NotFound: lifecycle.NotFound, lifecycle.Unavailable: lifecycle.Unavailable,
@@ -464,7 +464,7 @@ func TestPassword(t *testing.T) {
 }
 
 // After a changed password or an expired session, the Controller logs in again.
-func TestRenewal(t *testing.T) {
+func TestLoginIsRenewed(t *testing.T) {
 	t.Run("rotated", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{})
 		current := password
@@ -514,7 +514,7 @@ func TestRenewal(t *testing.T) {
 
 // After a restart of the BMC, the Controller replaces the dead connection. If the BMC's certificate has changed, the call fails,
 // and no password is sent.
-func TestRestart(t *testing.T) {
+func TestReconnectAfterBMCRestart(t *testing.T) {
 	for _, auth := range []redfish.Auth{redfish.Basic, redfish.Session} {
 		t.Run(string(auth), func(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On}

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestPick(t *testing.T) {
+func TestSelect(t *testing.T) {
 	rpms := []string{
 		"foo-1.9-1.x86_64.rpm", "foo-1.10-1.x86_64.rpm", "foo-1.10-1.aarch64.rpm", "foo-1.11~rc1-1.x86_64.rpm", "foo-devel-9-1.x86_64.rpm",
 		"own-1-1.noarch.rpm", "own-1-1.aarch64.rpm", "foo-2.0-1.src.rpm", "foo-2.0-1.i686.rpm", "doc-1-1.noarch.rpm", "doc-1-1.x86_64.rpm", "bare.rpm", "bare-3-1.x86_64.rpm", "any-2-1.noarch.rpm",

@@ -132,7 +132,7 @@ func TestTemplateWithoutNode(t *testing.T) {
 }
 
 // Nodes share a rendered config only if all values that it depends on are equal.
-func TestTemplateUses(t *testing.T) {
+func TestTemplateTracksUsedVariables(t *testing.T) {
 	for text, want := range map[string]string{
 		"x": "", "{{.name}}": "node", "{{.attr.x}}": "node", "{{.addr}}": "addr", "{{sh .base}}": "base", "{{$.uid}}": "node",
 		"{{if .base}}{{.addr}}{{end}}": "addr base", "{{with .attr}}x{{else}}{{.addr}}{{end}}": "node addr",

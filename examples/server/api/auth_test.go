@@ -146,7 +146,7 @@ func TestAuthorization(t *testing.T) {
 }
 
 // The record of a session names the token's subject and the request.
-func TestSessionsNameWhoAsked(t *testing.T) {
+func TestSessionsRecordTheCaller(t *testing.T) {
 	i := newIssuer(t)
 	compute := i.world.Compute()
 	compute.CreateGroup("a", compute.Nodes()...)
@@ -175,7 +175,7 @@ func TestSessionsNameWhoAsked(t *testing.T) {
 }
 
 // A token that cannot be checked is not the client's fault.
-func TestIssuerIsAway(t *testing.T) {
+func TestIssuerUnavailable(t *testing.T) {
 	i := newIssuer(t)
 	s := api.New(api.Config{Site: i.server.Site, Jobs: i.server.Jobs, Authorize: trustKeysAt("http://127.0.0.1:1/")})
 	req := httptest.NewRequest(http.MethodGet, "/ncn/reboot", nil)
@@ -199,7 +199,7 @@ func (p pipeListener) Close() error   { return nil }
 func (p pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 
 // A client without a token that never sends the body of its request gets an answer, and cannot keep the connection open.
-func TestBodyThatDoesNotCome(t *testing.T) {
+func TestStalledRequestBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := fakes.New(fakes.Layout{Workers: 1}).Site()
 		s := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{})})

@@ -61,7 +61,7 @@ func TestTimeLeftOfAnUpgradeIsClose(t *testing.T) {
 	})
 }
 
-func TestRunTellsItsWaitAndItsFailure(t *testing.T) {
+func TestRunReportsWaitReasonAndFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		flash := maintenance.Plugin{Steps: func(task maintenance.Task) ([]lifecycle.Step, error) {
 			args, err := json.Marshal(task.Action.Metadata)

@@ -66,7 +66,7 @@ func TestSelectMirrors(t *testing.T) {
 }
 
 // Whatever is renumbered, the same disks are chosen; whatever is added or taken away is named.
-func TestCompare(t *testing.T) {
+func TestSelectionDetectsChangedDisks(t *testing.T) {
 	chosen := func(text string) Selection {
 		devices, err := parseDisks([]byte(text))
 		require.NoError(t, err)
@@ -102,7 +102,7 @@ func TestParseDisksRefuses(t *testing.T) {
 	}
 }
 
-func TestGroupOf(t *testing.T) {
+func TestVolumeGroupOf(t *testing.T) {
 	for name, want := range map[string]string{
 		"/dev/mapper/metalvg0-CONLIB":      "metalvg0",
 		"/dev/mapper/my--vg-my--lv":        "my-vg",
