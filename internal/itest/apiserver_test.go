@@ -40,7 +40,7 @@ func TestAPIServer(t *testing.T) {
 	for _, version := range []string{"1.20.3", "1.34.3"} {
 		t.Run(version, func(t *testing.T) {
 			s := startAPIServer(t, binary, version)
-			harness := kubetest.Harness{API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget, Timeout: time.Minute}
+			harness := kubetest.Harness{API: s.newClient(t, "restricted"), Node: "ncn-w001", AddPod: s.addPod, AddBudget: s.addBudget, Timeout: patience}
 			for _, check := range kubetest.Checks() {
 				t.Run(check.Name, func(t *testing.T) { check.Run(t, harness) })
 			}
@@ -166,7 +166,7 @@ func (s *apiServer) createBaseObjects(t *testing.T) {
 	require.Eventually(t, func() bool {
 		_, err := restricted.Nodes(ctx)
 		return err == nil
-	}, time.Minute, 10*time.Millisecond, "the authorizer reads roles from a cache")
+	}, patience, 10*time.Millisecond, "the authorizer reads roles from a cache")
 }
 
 // runFakeKubelet ends the pods that are being deleted.
@@ -240,7 +240,7 @@ func (s *apiServer) addBudget(ctx context.Context, want kube.Budget) error {
 // waitForBudgetStatus waits until the disruption controller has processed the budget. Until then,
 // the API server refuses every eviction of the budget's pods.
 func (s *apiServer) waitForBudgetStatus(ctx context.Context, version string, b kube.Budget) error {
-	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, 3*time.Minute, true, func(ctx context.Context) (bool, error) {
+	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, patience, true, func(ctx context.Context) (bool, error) {
 		body, err := s.admin.RESTClient().Get().
 			AbsPath("/apis/policy", version, "namespaces", b.Namespace, "poddisruptionbudgets", b.Name).DoRaw(ctx)
 		if err != nil {
@@ -268,7 +268,7 @@ func (s *apiServer) testDrain(t *testing.T) {
 	require.Eventually(t, func() bool {
 		budgets, err := c.Budgets(ctx, "default")
 		return err == nil && len(budgets) == 1 && budgets[0].Allowed == 2
-	}, time.Minute, 10*time.Millisecond, "the controller counts the three pods")
+	}, patience, 10*time.Millisecond, "the controller counts the three pods")
 	here := map[string]kube.Rule{"kubetest": {Action: kube.Skip}} // what the suite has left
 	err := kube.Drain(ctx, c, "ncn-w001", kube.WithTimeout(10*time.Second), kube.WithPolicy(kube.Policy{Namespaces: here}))
 	require.ErrorIs(t, err, lifecycle.Timeout)

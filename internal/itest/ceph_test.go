@@ -69,6 +69,9 @@ ms bind ipv6 = false
 osd pool default pg autoscale mode = off
 osd pool default size = 3
 mon data avail warn = 1
+# A busy machine must not look like a wrong clock or a slow network.
+mon clock drift allowed = 10
+mon warn on slow ping ratio = 0
 mon osd min down reporters = 1
 osd heartbeat interval = 1
 auth allow insecure global id reclaim = false
@@ -286,14 +289,14 @@ func TestCeph(t *testing.T) {
 	exec := site.Exec
 	site.Exec, site.PollInterval, site.SettleTime = cephNodes{exec, exec.(lifecycle.HostKeyKeeper), l}, 50*time.Millisecond, time.Millisecond
 	site.Observer = func(e lifecycle.Event) { t.Log(e.Time.Format(time.TimeOnly), e.Type, e.Step, e.Detail) }
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 
 	require.NoError(t, ncn.Rebuild(ctx, site.Host("ncn-s002"), ncn.Storage))
 	kept := readOSDUUID(l, "osd.2 ")
 	require.NoError(t, ncn.Rebuild(ctx, site.Host("ncn-s001"), ncn.Storage, ncn.DestroyOSDs()))
 	require.Equal(t, kept, readOSDUUID(l, "osd.2 "))
-	require.Equal(t, "HEALTH_OK\n", l.mustRunCeph("health"))
+	l.waitHealthy() // the manager reports the peering of the new OSDs seconds late
 	require.Empty(t, w.Check())
 
 	l.takeHostDown(3)

@@ -55,7 +55,7 @@ func TestControllers(t *testing.T) {
 // paused 10 times, at moments that are spread over a run.
 func testTakeovers(c *controllers) {
 	c.awaitDone(c.submitRebuild(0, workerName(1)))
-	records := c.findRun(workerName(1)).Rev
+	records := c.countFirstRecords(workerName(1))
 	var took []time.Duration
 	for i := range 10 {
 		after := 1 + int64(i*7+9)%10*(records-8)/9 // 7 and 10 are coprime: each tenth of the run once
@@ -288,6 +288,23 @@ func (c *controllers) findRun(host string) lifecycle.RunSummary {
 	require.NoError(c, err)
 	require.Len(c, heads, 1)
 	return heads[0]
+}
+
+// countFirstRecords counts the records of a host's run, without those that a takeover has added. On a
+// busy machine, any run can lose its lease.
+func (c *controllers) countFirstRecords(host string) int64 {
+	records, err := c.journal.Records(c.Context(), c.findRun(host).Run)
+	require.NoError(c, err)
+	epochs := map[string]int64{} // of the first record with that type and step
+	var count int64
+	for _, r := range records {
+		key := fmt.Sprint(r.Type, " ", r.Step)
+		epochs[key] = cmp.Or(epochs[key], r.Epoch)
+		if r.Type != lifecycle.RecordResume && epochs[key] == r.Epoch {
+			count++
+		}
+	}
+	return count
 }
 
 // hold keeps back the lab's answer to one call.

@@ -166,7 +166,16 @@ func (e *etcdNodes) findMember(name string) *etcdNode {
 }
 
 func (e *etcdNodes) Start(name string) error {
-	e.startMember(e.findMember(name), "existing")
+	n := e.findMember(name)
+	if _, err := os.Stat(n.dir); err != nil {
+		// A new member exits if the peer that it asks has not applied its addition yet. The health
+		// check is a linearizable read, so a healthy peer has.
+		waitUntil(e.t, "the other members know "+name, func() bool {
+			members, err := e.cluster.Members(e.t.Context())
+			return err == nil && !slices.ContainsFunc(members, func(m etcd.Member) bool { return !m.Healthy && m.Peer != n.peer })
+		})
+	}
+	e.startMember(n, "existing")
 	return nil
 }
 
@@ -196,7 +205,7 @@ func (e *etcdNodes) waitHealthy() []etcd.Member {
 		var err error
 		members, err = e.cluster.Members(e.t.Context())
 		return err == nil && len(members) == len(e.nodes) && etcd.FaultTolerance(members) == len(e.nodes)/2
-	}, time.Minute, 200*time.Millisecond, "healthy members")
+	}, patience, 200*time.Millisecond, "healthy members")
 	return members
 }
 
@@ -246,7 +255,11 @@ func testOtherVotersFail(t *testing.T, e *etcdNodes) {
 	require.NoError(t, e.Erase(m.Name))
 
 	require.NoError(t, e.Stop(other.Name)) // one of two: the quorum is lost
-	_, err = etcd.Join(t.Context(), e.cluster, m.Peer, m.ID, etcd.WithTimeout(7*time.Second))
+	impatient := etcdv3.New(etcdv3.Config{ // so that the first attempt ends long before Join gives up
+		Endpoints: e.journalConfig().Endpoints, Timeout: time.Second,
+		Credentials: secrets{etcdv3.ClientCredential: e.client, etcdv3.CACredential: e.ca},
+	})
+	_, err = etcd.Join(t.Context(), impatient, m.Peer, m.ID, etcd.WithTimeout(7*time.Second))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, e.findMember(other.Name).https)
 	require.NoError(t, e.Start(other.Name))

@@ -77,6 +77,16 @@ func (e *etcdNodes) expireLeases(t *testing.T, cfg etcdjournal.Config) {
 	require.NoError(t, err)
 }
 
+// waitUnlocked waits until no target of a journal has a driver.
+func (e *etcdNodes) waitUnlocked(t *testing.T, cfg etcdjournal.Config) {
+	t.Helper()
+	c := e.newClient(t)
+	waitUntil(t, "the locks are gone", func() bool {
+		locks, err := c.Get(t.Context(), cfg.Prefix+"live/target/", clientv3.WithPrefix())
+		return err == nil && len(locks.Kvs) == 0
+	})
+}
+
 func planRecord(target string, facts ...byte) lifecycle.Record {
 	return lifecycle.Record{Type: lifecycle.RecordPlan, Plan: &lifecycle.PlanRecord{Kind: "test", Target: target, Facts: facts}}
 }
@@ -99,7 +109,8 @@ func countRecords(t *testing.T, j lifecycle.Journal, run string) int {
 
 func TestEtcdJournal(t *testing.T) {
 	binary := buildCommand(t, "./etcdmember")
-	e := startJournalEtcd(t, binary, 3)
+	// A busy machine must not cause an election: the tests' own client does not retry its writes.
+	e := startJournalEtcd(t, binary, 3, "--heartbeat-interval", "300", "--election-timeout", "5000")
 	for _, test := range []struct {
 		name string
 		run  func(*testing.T, *etcdNodes)
@@ -129,8 +140,10 @@ func testJournalConformance(t *testing.T, e *etcdNodes) {
 		t, cfg := tb.(*testing.T), e.journalConfig()
 		return journaltest.Store{
 			Open: func() lifecycle.Journal { return openJournal(t, cfg) },
-			// Close ends the lease at once. TestControllers kills processes.
-			Crash:  func(j lifecycle.Journal) { require.NoError(t, j.(*etcdjournal.Journal).Close()) },
+			Crash: func(j lifecycle.Journal) { // TestControllers kills processes
+				require.NoError(t, j.(*etcdjournal.Journal).Close())
+				e.waitUnlocked(t, cfg) // Close waits only a second for the end of its lease
+			},
 			Expire: func(lifecycle.Journal) { e.expireLeases(t, cfg) },
 		}
 	})
@@ -273,7 +286,7 @@ func testUnknownOutcome(t *testing.T, e *etcdNodes) {
 func testFailedRelease(t *testing.T, e *etcdNodes) {
 	cfg, r := e.journalConfig(), startEtcdRelay(t, e.nodes[0])
 	other := openJournal(t, cfg)
-	cfg.Endpoints, cfg.Timeout = []string{r.url}, 3*time.Second
+	cfg.Endpoints, cfg.Timeout = []string{r.url}, 6*time.Second // two attempts, and far less than the lease
 	j := openJournal(t, cfg)
 	released, kept := beginRun(t, j, "r1"), beginRun(t, j, "r2")
 

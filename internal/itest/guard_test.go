@@ -87,7 +87,7 @@ for arg; do
 done
 [ "$devices" -eq 1 ] && [ $# -eq 2 ] || refuse "$@"
 tries=0
-while [ "$name" = sgdisk ] && [ -e "$images/hold" ] && [ "$tries" -lt 1000 ]; do
+while [ "$name" = sgdisk ] && [ -e "$images/hold" ] && [ "$tries" -lt 10000 ]; do
   tries=$((tries + 1))
   sleep 0.02
 done

@@ -240,10 +240,10 @@ func TestKubectlIsBlocked(t *testing.T) {
 	w, k := newServiceCluster(t)
 	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "never"}, MinAvailable: "100%",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
-	_, stderr, err := k.tryRun("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=2s")
+	_, stderr, err := k.tryRun("drain", "ncn-w001", "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=4s") // kubectl retries after 5 s
 	require.Error(t, err)
 	require.Contains(t, stderr, "Cannot evict pod as it would violate the pod's disruption budget.")
-	require.Contains(t, stderr, "global timeout reached: 2s")
+	require.Contains(t, stderr, "global timeout reached: 4s")
 }
 
 func podsOn(w *fakes.Cluster, node string) []kube.Pod {

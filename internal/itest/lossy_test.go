@@ -165,7 +165,7 @@ func requireNoSessions(t *testing.T, s ipmiSimulator) {
 		return strings.Fields(commandOutput(t, tool, "-I", "lanplus", "-H", host, "-p", port, "-U", bmcUser, "-P", bmcPassword, "-C", "3", "raw", "0x06", "0x3d", "0x00"))[2]
 	}
 	began := time.Now()
-	require.Eventually(t, func() bool { return active() == "01" }, 90*time.Second, time.Second, "sessions stay behind")
+	require.Eventually(t, func() bool { return active() == "01" }, patience, time.Second, "sessions stay behind")
 	t.Logf("no session after %.0f s", time.Since(began).Seconds())
 }
 
@@ -345,7 +345,7 @@ func TestBadNetworkFromIPMITool(t *testing.T) {
 		}
 		t.Logf("%d commands succeeded, %d failed", succeeded, failed)
 		began := time.Now()
-		require.Eventually(t, func() bool { return f.srv.Sessions() == 0 }, 90*time.Second, time.Second, "sessions stay behind")
+		require.Eventually(t, func() bool { return f.srv.Sessions() == 0 }, patience, time.Second, "sessions stay behind")
 		t.Logf("no session after %.0f s", time.Since(began).Seconds())
 	})
 }

@@ -3,6 +3,7 @@ package itest_test
 import (
 	"context"
 	"flag"
+	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -10,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -61,10 +63,13 @@ func requireRoot(t *testing.T) {
 	require.NoFileExists(t, "/etc/cray/xname", "this is a management node: run these tests elsewhere")
 }
 
+// patience bounds each wait whose duration is not the subject of a test. Only a failing test waits so long.
+const patience = 3 * time.Minute
+
 // testContext returns a context for one test.
 func testContext(t *testing.T) context.Context {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -72,27 +77,34 @@ func testContext(t *testing.T) context.Context {
 // waitUntil waits until a condition holds.
 func waitUntil(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	require.Eventually(t, holds, 20*time.Second, 10*time.Millisecond, what)
+	require.Eventually(t, holds, patience, 10*time.Millisecond, what)
 }
 
-// freePort returns a port of 127.0.0.1 that nobody used a moment ago.
+// usedPorts counts the ports that freePort has tried.
+var usedPorts atomic.Int32
+
+// freePort returns an unused port of 127.0.0.1, and never the same one twice. The port is below the
+// kernel's ephemeral range, so no other socket gets it by chance before the server starts, or while
+// the server is stopped. Each test process begins at another port.
 func freePort(t *testing.T, network string) string {
 	t.Helper()
-	var addr net.Addr
-	if network == "udp" {
-		c, err := net.ListenPacket("udp", "127.0.0.1:0")
-		require.NoError(t, err)
-		defer c.Close()
-		addr = c.LocalAddr()
-	} else {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		require.NoError(t, err)
-		defer l.Close()
-		addr = l.Addr()
+	const first, count = 13_000, 7_000 // between the ports of the Slurm tests
+	for range count {
+		port := strconv.Itoa(first + (os.Getpid()*503+int(usedPorts.Add(1)))%count)
+		var socket io.Closer
+		var err error
+		if network == "udp" {
+			socket, err = net.ListenPacket(network, "127.0.0.1:"+port)
+		} else {
+			socket, err = net.Listen(network, "127.0.0.1:"+port)
+		}
+		if err == nil {
+			require.NoError(t, socket.Close())
+			return port
+		}
 	}
-	_, port, err := net.SplitHostPort(addr.String())
-	require.NoError(t, err)
-	return port
+	t.Fatalf("no %s port is free", network)
+	return ""
 }
 
 // process is a program that a test started.
@@ -122,15 +134,14 @@ func startProcess(t *testing.T, log string, path string, args ...string) *proces
 // stop ends the process, kindly at first.
 func (p *process) stop(t *testing.T) {
 	t.Helper()
-	for _, signal := range []os.Signal{os.Interrupt, os.Kill} {
-		_ = p.cmd.Process.Signal(signal)
-		select {
-		case <-p.ended:
-			return
-		case <-time.After(5 * time.Second):
-		}
+	kill := time.AfterFunc(5*time.Second, func() { _ = p.cmd.Process.Kill() })
+	defer kill.Stop()
+	_ = p.cmd.Process.Signal(os.Interrupt)
+	select {
+	case <-p.ended:
+	case <-time.After(patience):
+		t.Errorf("process %d does not end", p.cmd.Process.Pid)
 	}
-	t.Errorf("process %d does not end", p.cmd.Process.Pid)
 }
 
 func (p *process) hasExited() bool {

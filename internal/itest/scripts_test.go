@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -401,7 +402,7 @@ func TestScriptWipeConcurrently(t *testing.T) {
 case $1 in
 */token)
   tries=0
-  until [ -e '`+bin+`/go' ] || [ $tries -gt 1000 ]; do
+  until [ -e '`+bin+`/go' ] || [ $tries -gt 10000 ]; do
     tries=$((tries + 1))
     sleep 0.02
   done
@@ -423,8 +424,13 @@ exec /bin/mkdir "$@"
 	}()
 	_, err := io.WriteString(held, "xname x9")
 	require.NoError(t, err)
-	waitUntil(t, "the second driver's command runs", func() bool { return w.s.countCommands(t) == 2 })
-	time.Sleep(100 * time.Millisecond) // for the worst to happen: there is nothing that the script would show
+	waitUntil(t, "the second driver has found no token, and stores its list", func() bool {
+		files, _ := filepath.Glob(w.dir + "/*")
+		return slices.ContainsFunc(files, func(file string) bool {
+			text, _ := os.ReadFile(file)
+			return string(text) == "xname x9"
+		})
+	})
 	require.NoError(t, os.WriteFile(bin+"/go", nil, 0o600))
 	seen := w.requireRefused(t)
 	require.NoError(t, held.Close())

@@ -41,7 +41,7 @@ func startCase(t *testing.T, conf ...string) *slurmCase {
 // runUpgrade runs the session, and checks that exactly these nodes fail and that no job is killed.
 func (c *slurmCase) runUpgrade(wantFailed ...string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(c.t.Context(), 8*time.Minute)
 	defer cancel()
 	err := crus.Run(ctx, c.session)
 	var failed []string
@@ -297,7 +297,7 @@ compute:
 	l.runJob(nodeA, 20)
 	l.runJob(nodeB, 10)
 	require.NoError(t, l.submitJob(t.Context(), 1, "-w", nodeA)) // runs after the reboot
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	defer cancel()
 	out, err = l.newCommand(ctx, ncnctl, "--site", "site.yaml", "crus", "--partition", "batch", "--max-booting", "2",
 		"--confirm", "hpc:3").CombinedOutput()

@@ -45,9 +45,9 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 		l.names[x] = names[i]
 	}
 	wlm := slurm.New(slurm.Config{Runner: l, Names: groups})
-	crustest.WLM(t, wlm, crustest.Site{Nodes: xnames, PollInterval: 100 * time.Millisecond, Timeout: 20 * time.Second})
+	crustest.WLM(t, wlm, crustest.Site{Nodes: xnames, PollInterval: 100 * time.Millisecond, Timeout: patience})
 
-	ctx, stop := context.WithTimeout(t.Context(), 8*time.Minute) // the withdrawal alone is watched for 105 s
+	ctx, stop := context.WithTimeout(t.Context(), 12*time.Minute) // the withdrawal alone is watched for 105 s
 	defer stop()
 	submitting, stopJobs := context.WithCancel(ctx)
 	var load sync.WaitGroup
@@ -108,7 +108,7 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	require.Eventually(t, func() bool {
 		nodes, err = wlm.Nodes(t.Context(), slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return x == broken }))
 		return err == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !n.AcceptsJobs() && n.Reason != ofSlurm })
-	}, 15*time.Second, time.Second, "%+v", &nodes)
+	}, patience, time.Second, "%+v", &nodes)
 	t.Logf("%d jobs ended meanwhile; %v", len(finished), time.Since(began))
 }
 

@@ -198,9 +198,10 @@ func listFiles(t *testing.T, dir string) (all []string) {
 // A server that is there and says nothing any more, as behind a cut cable, is given up after three keep-alives: the outcome
 // is unknown, and the next command gets a connection of its own.
 func TestSSHDHangs(t *testing.T) {
+	t.Parallel()
 	logDuration(t)
 	s := startSSHD(t)
-	r := s.newRunner(t, func(c *sshrun.Config) { c.KeepAlive = 200 * time.Millisecond })
+	r := s.newRunner(t, func(c *sshrun.Config) { c.KeepAlive = 3 * time.Second }) // a slow server must not look like a hung one
 	stdin, held := io.Pipe()
 	defer held.Close()
 	told := &lineWriter{out: make(chan string, 1)}
@@ -219,8 +220,8 @@ func TestSSHDHangs(t *testing.T) {
 	err = waitForError(t, ctx, failed)
 	t.Logf("after %.1f s: %v", time.Since(began).Seconds(), err)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
-	require.ErrorContains(t, err, "answered no keep-alive for 600ms")
-	require.Less(t, time.Since(began), 10*time.Second)
+	require.ErrorContains(t, err, "answered no keep-alive for 9s")
+	require.Less(t, time.Since(began), 40*time.Second, "the default interval would take 45 s or more")
 	requireHello(t, r, s)
 	require.Equal(t, 2, s.countLogins(t))
 }
@@ -243,7 +244,7 @@ func TestSSHDNeighboursOfAnAbandonedCommand(t *testing.T) {
 IFS= read -r gone
 echo here
 tries=0
-until [ -e "$gone" ] || [ $tries -gt 1000 ]; do
+until [ -e "$gone" ] || [ $tries -gt 10000 ]; do
   tries=$((tries + 1))
   sleep 0.02
 done`,

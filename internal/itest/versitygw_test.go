@@ -318,7 +318,8 @@ func TestS3KilledUpload(t *testing.T) {
 	require.NoError(t, cmd.Start())
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	waitUntil(t, "parts are stored", func() bool { return len(g.listFiles(t)) >= 5 || len(ended) > 0 })
+	// Six parts of 8 MiB are complete. A part that is still on its way could arrive after the sweep.
+	waitUntil(t, "all parts are stored", func() bool { return len(g.listFiles(t)) >= 6 || len(ended) > 0 })
 	require.NoError(t, cmd.Process.Kill())
 	require.ErrorContains(t, <-ended, "killed", "%s", answer)
 

@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -280,13 +281,24 @@ func (l *lab) waitUntil(what string, holds func() bool) {
 	require.Eventually(l.t, holds, 20*time.Minute, 5*time.Second, what)
 }
 
-// freePort returns an address of loopback that nobody used a moment ago.
+// usedPorts counts the ports that freePort has tried.
+var usedPorts atomic.Int32
+
+// freePort returns an unused address of loopback, and never the same one twice. Its port is below
+// the kernel's ephemeral range, so no other socket gets it by chance while the machine is off. Each
+// test process begins at another port.
 func freePort(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer l.Close()
-	return l.Addr().String()
+	const first, count = 30_100, 2_600
+	for range count {
+		addr := fmt.Sprint("127.0.0.1:", first+(os.Getpid()*53+int(usedPorts.Add(1)))%count)
+		if l, err := net.Listen("tcp", addr); err == nil {
+			require.NoError(t, l.Close())
+			return addr
+		}
+	}
+	t.Fatal("no port is free")
+	return ""
 }
 
 var _ power.Controller = (*machine)(nil)

@@ -96,8 +96,12 @@ func (s suite) mustSendAction(a power.Action) {
 // waitForState waits until the BMC reports want.
 func (s suite) waitForState(want power.State, after string) {
 	s.Helper()
-	for end := time.Now().Add(s.Timeout); s.mustReadState() != want; time.Sleep(s.PollInterval) {
-		if time.Now().After(end) {
+	for end := time.Now().Add(s.Timeout); ; time.Sleep(s.PollInterval) {
+		isLast := time.Now().After(end) // only a read that begins after the limit can fail the test
+		if s.mustReadState() == want {
+			return
+		}
+		if isLast {
 			s.Fatalf("the machine is not %s within %v after %s", want, s.Timeout, after)
 		}
 	}
