@@ -53,7 +53,7 @@ func (f objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 		if _, ok := f.c.objects[key]; ok {
 			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Store", "%s exists", key)
 		}
-		f.c.objects[key] = storedObject{data, f.c.now()}
+		f.c.objects[key] = storedObject{data, f.c.clock.Now()}
 		return nil
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
 )
 
 // Op is the operation of a call to the cluster, for faults and records.
@@ -115,8 +116,8 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 func (c *Cluster) applyCall(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
-	call.Time = c.now()
+	c.clock.RunDueTimers()
+	call.Time = c.clock.Now()
 	if call.Writes {
 		c.checkWriteCall(*call)
 	}
@@ -125,7 +126,7 @@ func (c *Cluster) applyCall(call *Call, effect func(*Call) error) error {
 		return nil
 	case call.fault.late > 0:
 		later := *call
-		c.scheduleAfter(call.fault.late, func() { _ = c.runAndRecord(&later, effect) })
+		c.clock.ScheduleAfter(call.fault.late, func() { _ = c.runAndRecord(&later, effect) })
 		return nil
 	}
 	err := c.runAndRecord(call, effect)
@@ -161,8 +162,8 @@ func (c *Cluster) Intercept(ctx context.Context, call Call, effect func(*Call) e
 // applyCallUnlocked is like applyCall, but releases the lock during the effect.
 func (c *Cluster) applyCallUnlocked(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
-	c.runDueTimers()
-	call.Time = c.now()
+	c.clock.RunDueTimers()
+	call.Time = c.clock.Now()
 	if call.Writes {
 		c.checkWriteCall(*call)
 	}
@@ -182,4 +183,18 @@ func (c *Cluster) applyCallUnlocked(call *Call, effect func(*Call) error) error 
 		m.losePower()
 	}
 	return err
+}
+
+// newModelEnv returns the lock, clock, faults and violations that the models of services share.
+func (c *Cluster) newModelEnv() simenv.Env {
+	return simenv.Env{Locker: &c.mu, Clock: &c.clock, RunCall: c.runModelCall, AddViolation: c.addViolation}
+}
+
+// runModelCall is runCall for the models in other packages.
+func (c *Cluster) runModelCall(ctx context.Context, in simenv.Call, effect func(*simenv.Call) error) error {
+	call := Call{Op: Op(in.Op), Host: in.Host, Name: in.Name, Detail: in.Detail, Writes: in.Writes}
+	return c.runCall(ctx, call, func(call *Call) error {
+		in.By, in.Stale = call.By, call.fault.stale
+		return effect(&in)
+	})
 }

@@ -69,7 +69,7 @@ func (c *Cluster) newOSD(node string) int {
 // makeOSDs simulates Ceph's orchestrator, which creates OSDs on the empty disks of a node.
 func (m *Machine) makeOSDs() {
 	boot := m.boots
-	m.c.scheduleAfter(m.c.layout.Boot, func() {
+	m.c.clock.ScheduleAfter(m.c.layout.Boot, func() {
 		for _, d := range m.disks[min(2, len(m.disks)):] {
 			if boot == m.boots && d.Tran != "usb" && d.Signature == "" && len(d.Children) == 0 {
 				osd := m.c.newOSD(m.node.Name)
@@ -84,7 +84,7 @@ func (m *Machine) makeOSDs() {
 func (c *Cluster) RunCeph(args ...string) (stdout, stderr string, status int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	return c.runCephCommand(args...)
 }
 

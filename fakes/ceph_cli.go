@@ -232,7 +232,7 @@ func (c *Cluster) markOSDInOrOut(id int, verb string) string {
 		return fmt.Sprintf("osd.%d is already %s. ", id, verb)
 	}
 	osd.out, osd.moved = verb == "out", false
-	c.scheduleAfter(c.layout.Boot, func() {
+	c.clock.ScheduleAfter(c.layout.Boot, func() {
 		hosts := map[string]bool{}
 		for _, other := range c.ceph.osds {
 			if !other.out && c.isCephRunning(other.node) {

@@ -45,7 +45,7 @@ func (c *Cluster) RestrictWritesTo(names ...string) {
 func (c *Cluster) Check() []Violation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	runs := c.loadRuns("")
 	for _, m := range c.sortedMachines() {
 		m.checkNotReportedUp()

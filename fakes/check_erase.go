@@ -188,7 +188,7 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 		c.addViolation("I16", "%s is erased, and no other node serves the S3 address", name)
 	}
 	// A source that has just failed may have been up at the last check.
-	if source := m.findDownBootSource(); source != nil && c.now().Sub(source.downSince) > time.Minute {
+	if source := m.findDownBootSource(); source != nil && c.clock.Now().Sub(source.downSince) > time.Minute {
 		c.addViolation("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
 	}
 	if !slices.ContainsFunc(c.writeCalls, func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }) {

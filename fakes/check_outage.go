@@ -24,7 +24,7 @@ type outageTracker struct {
 // checkNoEvictablePods checks that a run takes no machine down under evictable pods (I15).
 func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
 	records, err := c.watchedJournal.Records(context.Background(), run)
-	if err != nil || len(records) == 0 || records[0].Plan == nil || !m.kubelet {
+	if err != nil || len(records) == 0 || records[0].Plan == nil || !c.kube.HasKubelet(m.node.Name) {
 		return
 	}
 	var args struct {
@@ -32,15 +32,14 @@ func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
 		Drain kube.Policy
 	}
 	_ = json.Unmarshal(records[0].Plan.Args, &args) // other plans permit nothing
-	for _, it := range c.kube.podsOn(m.node.Name) {
-		p := it.rec.Pod
+	for _, p := range c.kube.ActivePods(m.node.Name) {
 		rule, named := args.Drain.Namespaces[p.Namespace]
 		if !named {
 			rule = args.Drain.Default
 		}
 		owner := p.ControlledBy()
 		stays := p.IsMirror() || p.ToleratesCordon || owner != nil && owner.Kind == "DaemonSet" || rule.Action == kube.Skip
-		if !stays && !it.ended && !p.IsFinished() && args.Force == "" {
+		if !stays && !p.IsFinished() && args.Force == "" {
 			c.addViolation("I15", "%s %s while the pod %s runs on it", m.node.Name, what, p.Ref())
 			return
 		}
@@ -51,13 +50,13 @@ func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
 func (m *Machine) recordRestartCommand(call Call) {
 	mayRestart := call.Op == PowerSet || call.Op == Exec && (call.Name == "ncn.reboot" || !strings.HasPrefix(call.Name, "ncn."))
 	if mayRestart && call.Writes && call.By.Run != "" {
-		m.outage.actor, m.outage.actedAt = call.By.Run, m.c.now()
+		m.outage.actor, m.outage.actedAt = call.By.Run, m.c.clock.Now()
 	}
 }
 
 // recordOutage attributes the end of a boot to the run whose command came right before it.
 func (m *Machine) recordOutage() {
-	if m.c.kube.now().Sub(m.outage.actedAt) <= 2*m.c.layout.PowerDelay {
+	if m.c.clock.EventTime().Sub(m.outage.actedAt) <= 2*m.c.layout.PowerDelay {
 		m.outage.downBy = m.outage.actor
 	}
 }

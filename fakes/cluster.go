@@ -12,8 +12,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
 	"github.com/ncnkit/lifecycle/fakes/membss"
 	"github.com/ncnkit/lifecycle/fakes/memetcd"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/services"
@@ -60,7 +62,7 @@ type Cluster struct {
 	byBMC              map[string]*Machine
 	routes             map[string]string // node name -> name of the machine that answers there
 	bss                *membss.Store
-	kube               *kubeState
+	kube               *memkube.Cluster
 	etcd               *memetcd.Cluster
 	initialEtcdMembers []etcd.Member // of the masters, in the beginning
 	ceph               cephCluster
@@ -69,8 +71,7 @@ type Cluster struct {
 	faults             []*fault
 	writeCalls         []Call
 	violations         []Violation
-	timers             []timer                     // in the order in which they are due
-	timerTime          time.Time                   // the due time of the timer that is running
+	clock              simenv.Clock
 	outages            map[string]lifecycle.Outage // nodes that are out of service
 	mayStayArmed       map[string]bool             // nodes that may stay armed
 	refusedImages      map[string]bool             // images that no registry has
@@ -113,6 +114,7 @@ func New(layout Layout) *Cluster {
 	}
 	c := &Cluster{
 		layout:        layout,
+		clock:         simenv.Clock{Pace: layout.Pace},
 		journal:       journal.NewMemory(),
 		machines:      map[string]*Machine{},
 		byXName:       map[string]*Machine{},
@@ -138,7 +140,7 @@ func New(layout Layout) *Cluster {
 	}
 	c.watchedJournal = c.journal
 	c.addReleaseImages()
-	c.bss = membss.New(c.now)
+	c.bss = membss.New(c.clock.Now)
 	nodes := slices.Clone(layout.Nodes)
 	slot := 0
 	for _, group := range []struct {
@@ -305,4 +307,11 @@ func (c *Cluster) MachineAtAddress(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.machineAtAddress(name)
+}
+
+// Advance runs the timers that are due. Network servers call Advance periodically, so that machines boot without requests.
+func (c *Cluster) Advance() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.clock.RunDueTimers()
 }

@@ -77,7 +77,7 @@ func newComputeState(c *Cluster, count int) *computeState {
 	w := &computeState{byID: map[string]*computeNode{}, byName: map[string]*computeNode{}, groups: map[string][]string{},
 		templates: map[string][]string{}, sessions: map[string]*bosSession{}, templateErrors: map[string]string{}}
 	for i := range count {
-		n := &computeNode{c: c, nid: i + 1, up: true, since: c.now().Add(-24 * time.Hour).Truncate(time.Second), image: "the first image",
+		n := &computeNode{c: c, nid: i + 1, up: true, since: c.clock.Now().Add(-24 * time.Hour).Truncate(time.Second), image: "the first image",
 			xname: fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2)}
 		n.name, n.bootTime = fmt.Sprintf("nid%06d", n.nid), c.layout.Boot
 		n.bos = BOSComponent{ID: n.xname}
@@ -114,7 +114,7 @@ func (n *computeNode) finishBoot(since time.Time) {
 func (w *Compute) withState(f func(*computeState)) {
 	w.c.mu.Lock()
 	defer w.c.mu.Unlock()
-	w.c.runDueTimers()
+	w.c.clock.RunDueTimers()
 	f(w.c.compute)
 }
 
@@ -193,7 +193,7 @@ func (w *Compute) BreakTemplate(name, why string) {
 
 // StallBOS stops the operators of BOS for a time: new sessions stay pending.
 func (w *Compute) StallBOS(d time.Duration) {
-	w.withState(func(all *computeState) { all.bosStalledUntil = w.c.now().Add(d) })
+	w.withState(func(all *computeState) { all.bosStalledUntil = w.c.clock.Now().Add(d) })
 }
 
 // BootSessionCount returns the number of sessions in BOS.

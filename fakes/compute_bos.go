@@ -85,9 +85,9 @@ func (c *Cluster) StartBoot(ctx context.Context, name, template, limit string) (
 			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.BOS", "Session '%s' already exists", name)
 		}
 		b := &bosSession{BOSSession: BOSSession{Name: name, Operation: "reboot", Template: template, Limit: limit}}
-		b.Status.Start, b.Status.Status = c.now().UTC().Format(bosTimeFormat), "pending"
+		b.Status.Start, b.Status.Status = c.clock.Now().UTC().Format(bosTimeFormat), "pending"
 		w.sessions[name], s = b, b.BOSSession
-		c.scheduleAfter(max(0, w.bosStalledUntil.Sub(c.now()))+c.scaleByPace(bosPollInterval), func() { c.setUpBOSSession(b) })
+		c.clock.ScheduleAfter(max(0, w.bosStalledUntil.Sub(c.clock.Now()))+c.clock.ScaleByPace(bosPollInterval), func() { c.setUpBOSSession(b) })
 		return nil
 	})
 	return s, err
@@ -124,22 +124,22 @@ func (c *Cluster) setUpBOSSession(b *bosSession) {
 	}
 	b.Components, b.Status.Status = strings.Join(xnames, ","), "running"
 	for _, n := range b.nodes {
-		c.scheduleAfter(c.scaleByPace(bosPollInterval), func() { n.rebootByBOS(b) })
+		c.clock.ScheduleAfter(c.clock.ScaleByPace(bosPollInterval), func() { n.rebootByBOS(b) })
 	}
-	c.scheduleAfter(c.scaleByPace(bosPollInterval), func() { c.pollBOSSession(b) })
+	c.clock.ScheduleAfter(c.clock.ScaleByPace(bosPollInterval), func() { c.pollBOSSession(b) })
 }
 
 // pollBOSSession ends a session when BOS has finished all its nodes.
 func (c *Cluster) pollBOSSession(b *bosSession) {
 	if slices.ContainsFunc(b.nodes, func(n *computeNode) bool { return n.bos.Session == b.Name && n.bos.Enabled }) {
-		c.scheduleAfter(c.scaleByPace(bosPollInterval), func() { c.pollBOSSession(b) })
+		c.clock.ScheduleAfter(c.clock.ScaleByPace(bosPollInterval), func() { c.pollBOSSession(b) })
 		return
 	}
 	b.markComplete(c, nil)
 }
 
 func (b *bosSession) markComplete(c *Cluster, why *string) {
-	at := c.now().UTC().Format(bosTimeFormat)
+	at := c.clock.Now().UTC().Format(bosTimeFormat)
 	b.Status.Status, b.Status.End, b.Status.Error = "complete", &at, why
 }
 
@@ -163,10 +163,10 @@ func (n *computeNode) rebootByBOS(b *bosSession) {
 	layout := n.c.layout
 	tell("powering_off", "power_off_gracefully_called")
 	if n.fault == IgnoresReboot {
-		n.c.scheduleAfter(layout.POST+n.bootTime, ours(func() { end("stable", "") }))
+		n.c.clock.ScheduleAfter(layout.POST+n.bootTime, ours(func() { end("stable", "") }))
 		return
 	}
-	n.c.scheduleAfter(n.c.scaleByPace(computeShutdown), func() {
+	n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(computeShutdown), func() {
 		n.stopSystem() // a shutdown cannot be canceled
 		if n.bos.Session != b.Name || !n.bos.Enabled {
 			return
@@ -174,24 +174,21 @@ func (n *computeNode) rebootByBOS(b *bosSession) {
 		boots := n.boots
 		tell("powering_on", "power_on_called")
 		if n.fault == NeverBoots {
-			n.c.scheduleAfter(n.c.scaleByPace(bosRetryLimit), ours(func() {
+			n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(bosRetryLimit), ours(func() {
 				end("failed", "The retry limit has been hit for this component, but no services have reported specific errors")
 			}))
 			return
 		}
-		n.c.scheduleAfter(layout.POST, func() {
-			kernel := n.c.now()
-			if !n.c.timerTime.IsZero() {
-				kernel = n.c.timerTime
-			}
-			n.c.scheduleAfter(n.bootTime, func() {
+		n.c.clock.ScheduleAfter(layout.POST, func() {
+			kernel := n.c.clock.EventTime()
+			n.c.clock.ScheduleAfter(n.bootTime, func() {
 				if n.boots != boots {
 					return
 				}
 				n.image = b.Template
 				n.finishBoot(kernel)
 				tell("configuring", "configuring")
-				n.c.scheduleAfter(n.c.scaleByPace(computeConfigureTime), ours(func() {
+				n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(computeConfigureTime), ours(func() {
 					if n.fault == NotConfigured {
 						end("failed", "cfs configuration failed")
 						return

@@ -45,14 +45,14 @@ func (f computePowerController) Do(ctx context.Context, b power.BMC, a power.Act
 		switch {
 		case n.fault == IgnoresReboot:
 		case a == power.ActionOff, a == power.ActionSoftOff:
-			f.c.scheduleAfter(f.c.layout.PowerDelay, func() {
+			f.c.clock.ScheduleAfter(f.c.layout.PowerDelay, func() {
 				if n.up || n.booting {
 					n.booting = false
 					n.stopSystem()
 				}
 			})
 		case a == power.ActionOn:
-			f.c.scheduleAfter(f.c.layout.PowerDelay, func() {
+			f.c.clock.ScheduleAfter(f.c.layout.PowerDelay, func() {
 				if !n.up && !n.booting {
 					n.powerOn()
 				}
@@ -71,17 +71,14 @@ func (n *computeNode) powerOn() {
 	if n.fault == NeverBoots {
 		return
 	}
-	n.c.scheduleAfter(n.c.layout.POST, func() {
+	n.c.clock.ScheduleAfter(n.c.layout.POST, func() {
 		if n.boots != boots || !n.booting {
 			return
 		}
 		n.c.bss.RecordFetch(n.xname, "bootscript")
 		entry, _ := n.c.bss.BootData(n.xname)
-		kernel := n.c.now()
-		if !n.c.timerTime.IsZero() {
-			kernel = n.c.timerTime
-		}
-		n.c.scheduleAfter(n.bootTime, func() {
+		kernel := n.c.clock.EventTime()
+		n.c.clock.ScheduleAfter(n.bootTime, func() {
 			if n.boots != boots || !n.booting {
 				return
 			}

@@ -1,7 +1,6 @@
 package fakes
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -72,8 +71,8 @@ func (n *computeNode) scheduleNotResponding() {
 			}
 		}
 	}
-	n.c.scheduleAfter(n.c.scaleByPace(slurmNoResponseDelay), gone(func() { n.slurm.notResponding = true }))
-	n.c.scheduleAfter(n.c.scaleByPace(slurmTimeout), gone(func() {
+	n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(slurmNoResponseDelay), gone(func() { n.slurm.notResponding = true }))
+	n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(slurmTimeout), gone(func() {
 		n.slurm.notResponding, n.slurm.down = true, true
 		if n.slurm.reason == "" {
 			n.slurm.reason = n.c.stampSlurmReason("Not responding")
@@ -113,7 +112,7 @@ func (n *computeNode) startNextJob() {
 		length, s.queue = s.queue[0], s.queue[1:]
 	}
 	s.job = job
-	n.c.scheduleAfter(length, func() {
+	n.c.clock.ScheduleAfter(length, func() {
 		if s.job == job {
 			s.job = ""
 			n.startNextJob()
@@ -122,7 +121,7 @@ func (n *computeNode) startNextJob() {
 }
 
 func (c *Cluster) stampSlurmReason(reason string) string {
-	return fmt.Sprintf("%s [root@%s]", reason, cmp.Or(c.timerTime, c.now()).UTC().Format(bosTimeFormat))
+	return fmt.Sprintf("%s [root@%s]", reason, c.clock.EventTime().UTC().Format(bosTimeFormat))
 }
 
 // setDrainState changes the drain state and reason of a node.
@@ -131,7 +130,7 @@ func (n *computeNode) setDrainState(drained, reason string) {
 	if s.isDrainedForUpgrade() {
 		w.unavailable--
 	}
-	s.previousDrain, s.changed = [2]string{s.drained, s.reason}, n.c.now()
+	s.previousDrain, s.changed = [2]string{s.drained, s.reason}, n.c.clock.Now()
 	s.drained, s.reason = drained, reason
 	if s.isDrainedForUpgrade() {
 		w.unavailable++
@@ -182,7 +181,7 @@ func (n *computeNode) updateSlurmState(state, reason string) string {
 			return ""
 		}
 		pings := s.pings
-		n.c.scheduleAfter(n.c.scaleByPace(slurmPingDelay), func() {
+		n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(slurmPingDelay), func() {
 			if s.pings == pings && n.up && n.fault != NeverRegisters {
 				n.registerWithSlurm()
 			}
@@ -222,7 +221,7 @@ func (n *computeNode) formatScontrolLine() string {
 func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	return m.c.runScontrol(args, stdout, stderr)
 }
 
@@ -241,10 +240,10 @@ func (c *Cluster) runScontrol(args []string, stdout, stderr io.Writer) (status i
 	case !show && !update:
 		fmt.Fprintf(stderr, "the fake scontrol does not support these arguments: %q\n", args)
 		return 1
-	case c.now().Before(w.slurmDownUntil) && show:
+	case c.clock.Now().Before(w.slurmDownUntil) && show:
 		fmt.Fprintln(stderr, "slurm_load_node error: Unable to contact slurm controller (connect failure)")
 		return 1
-	case c.now().Before(w.slurmDownUntil):
+	case c.clock.Now().Before(w.slurmDownUntil):
 		fmt.Fprintln(stderr, "slurm_update error: Unable to contact slurm controller (connect failure)")
 		return 1
 	case show && len(args) == 3:
@@ -291,12 +290,12 @@ func (c *Cluster) runScontrol(args []string, stdout, stderr io.Writer) (status i
 func (m *Machine) Squeue(list string, stdout, stderr io.Writer) (status int) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	return m.c.runSqueue(list, stdout, stderr)
 }
 
 func (c *Cluster) runSqueue(list string, stdout, stderr io.Writer) (status int) {
-	if c.now().Before(c.compute.slurmDownUntil) {
+	if c.clock.Now().Before(c.compute.slurmDownUntil) {
 		fmt.Fprintln(stderr, "slurm_load_jobs error: Unable to contact slurm controller (connect failure)")
 		return 1
 	}
@@ -324,7 +323,7 @@ func (f slurmClient) forEachNode(ctx context.Context, op Op, xnames []string, ef
 	}
 	return f.c.runCall(ctx, call, func(*Call) error {
 		w := f.c.compute
-		if f.c.now().Before(w.slurmDownUntil) {
+		if f.c.clock.Now().Before(w.slurmDownUntil) {
 			return lifecycle.OpErrorf(lifecycle.Unavailable, "fakes.Slurm", "Unable to contact slurm controller (connect failure)")
 		}
 		var err error
@@ -439,7 +438,7 @@ func (w *Compute) State(xname string) (state, reason string) {
 // until they register again. Jobs continue.
 func (w *Compute) KillSlurm(away time.Duration) {
 	w.withState(func(all *computeState) {
-		now := w.c.now()
+		now := w.c.clock.Now()
 		all.slurmDownUntil = now.Add(away)
 		for _, n := range all.nodes {
 			s := &n.slurm
@@ -449,7 +448,7 @@ func (w *Compute) KillSlurm(away time.Duration) {
 			s.unknown = true
 			s.pings++
 			pings := s.pings
-			w.c.scheduleAfter(away+3*time.Second, func() {
+			w.c.clock.ScheduleAfter(away+3*time.Second, func() {
 				switch {
 				case s.pings != pings:
 				case n.up && n.fault != NeverRegisters:

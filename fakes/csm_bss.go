@@ -45,7 +45,7 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 	err := f.c.runCall(ctx, Call{Op: BSSPatch, Host: f.c.nodeNameOrXName(p.Host), Writes: true, Detail: p.Params}, func(*Call) error {
 		store, err := f.c.bss.PrepareHostPatch(p.Host, change)
 		if err == nil {
-			f.c.scheduleAfter(bssWriteDelay, store)
+			f.c.clock.ScheduleAfter(bssWriteDelay, store)
 		}
 		return err
 	})

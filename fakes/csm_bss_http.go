@@ -28,7 +28,7 @@ func (c *Cluster) BootStore() BootStore { return BootStore{c} }
 func (s BootStore) withStore(f func(*membss.Store)) {
 	s.c.mu.Lock()
 	defer s.c.mu.Unlock()
-	s.c.runDueTimers()
+	s.c.clock.RunDueTimers()
 	f(s.c.bss)
 }
 

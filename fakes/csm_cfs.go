@@ -114,7 +114,7 @@ func (c *Cluster) Components(ctx context.Context) (map[string]services.Component
 func (c *Cluster) SetComponent(xname string, now services.Component) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	comp := c.components[xname]
 	if comp == nil {
 		comp = &cfsComponent{now: now}
@@ -152,7 +152,7 @@ func (m *Machine) reportCFSState() {
 	if !stands() {
 		return
 	}
-	m.c.scheduleAfter(m.c.scaleByPace(reportDelay), func() {
+	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(reportDelay), func() {
 		if !stands() {
 			return
 		}
@@ -161,7 +161,7 @@ func (m *Machine) reportCFSState() {
 			now.Status, comp.configuredGeneration = services.Unconfigured, generation
 		}
 		comp.setState(now)
-		m.c.scheduleAfter(m.c.scaleByPace(configureTime), func() {
+		m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(configureTime), func() {
 			if stands() {
 				now.Status, comp.configuredGeneration = services.FullyConfigured, generation
 				m.configureProjection()

@@ -121,7 +121,7 @@ func cpsMissingError(host string) error {
 func (c *Cluster) SetProjector(node, state string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	delete(c.cps.pods, node)
 	if state != "" {
 		c.cps.addProjector(node, state)
@@ -151,7 +151,7 @@ func (m *Machine) startProjector() {
 	if pod == nil || pod.State != projectorWaiting {
 		return
 	}
-	m.c.scheduleAfter(m.c.scaleByPace(projectorStartTime), func() {
+	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(projectorStartTime), func() {
 		if m.c.cps.pods[m.node.Name] == pod && pod.State == projectorWaiting {
 			pod.State = projectorRunning
 		}

@@ -27,7 +27,7 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	c.bss.Load(dump)
 	c.initEtcd()
 	for _, m := range c.machines {

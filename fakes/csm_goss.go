@@ -58,14 +58,6 @@ const switchTest = "bgp-neighbor"
 // nodesReadyTest requires the status "Ready" in every line of kubectl get nodes, and so fails for "Ready,SchedulingDisabled" too (csm-testing 1.2 to 1.6, goss-k8s-nodes-ready.yaml).
 const nodesReadyTest = "nodes-ready"
 
-// areAllNodesReady reports whether no node is cordoned, and all nodes besides the asking one are ready.
-func (k *kubeState) areAllNodesReady(asking string) bool {
-	return !slices.ContainsFunc(k.nodes.items, func(it *kubeItem) bool {
-		isReady, _ := it.rec.Node.Ready()
-		return it.rec.Node.Unschedulable || !isReady && it.name != asking
-	})
-}
-
 // gossSuites is the directory of the suites on a node.
 const gossSuites = "/opt/cray/tests/install/ncn/suites"
 
@@ -93,7 +85,7 @@ func (m *Machine) isGossSuiteFile(name string) bool {
 func (c *Cluster) FailTest(node, title string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	if c.goss.failing[node] == nil {
 		c.goss.failing[node] = map[string]bool{}
 	}
@@ -104,8 +96,8 @@ func (c *Cluster) FailTest(node, title string) {
 func (c *Cluster) HealTest(node, title string, after time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
-	c.scheduleAfter(after, func() { delete(c.goss.failing[node], title) })
+	c.clock.RunDueTimers()
+	c.clock.ScheduleAfter(after, func() { delete(c.goss.failing[node], title) })
 }
 
 // CacheTestResults makes a node's goss-servers cache their answers until the next boot, like `goss serve --cache 0s`.
@@ -137,7 +129,7 @@ func (f gossClient) Check(ctx context.Context, node lifecycle.Node, suite string
 		return ncn.Answer{}, err
 	}
 	a, err := ncn.ParseGoss(text)
-	a.Requested = f.c.now().UTC()
+	a.Requested = f.c.clock.Now().UTC()
 	return a, lifecycle.Wrap(err, "fakes.Goss", node.Name)
 }
 
@@ -176,7 +168,7 @@ func (m *Machine) runGossCached(suite string, last bool) gossRun {
 func (m *Machine) RunGoss(suite string, password lifecycle.Secret) (text []byte, status int, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	if !m.hasSuite(suite) {
 		return nil, 0, false
 	}
@@ -221,7 +213,7 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 		}
 	}
 	slices.Sort(titles)
-	at := m.c.now().UTC()
+	at := m.c.clock.Now().UTC()
 	results := []gossResult{}
 	failed := 0
 	for _, title := range titles {
@@ -232,7 +224,7 @@ func (m *Machine) runGoss(suite string, password lifecycle.Secret) gossRun {
 		if title == nodesReadyTest {
 			r.ID = "k8s_nodes_ready"
 		}
-		if failing[title] || title == nodesReadyTest && !m.c.kube.areAllNodesReady(m.node.Name) ||
+		if failing[title] || title == nodesReadyTest && !m.c.kube.AreAllNodesReady(m.node.Name) ||
 			title == switchTest && password.Reveal() != m.c.goss.password.Reveal() {
 			failed++
 			r.Successful, r.Result, r.Matcher.Actual = false, 1, 1

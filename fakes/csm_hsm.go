@@ -37,7 +37,7 @@ func (c *Cluster) UnlockBMC(name string) {
 // other programs can work under the reservation.
 func (c *Cluster) ReserveBMC(name, by, why string, life time.Duration) (deputyKey string) {
 	c.changeHSMLock(name, func(l *hsmLock) {
-		l.Reserved, l.By, l.Reason, l.Since, l.Until = true, by, why, c.now(), time.Time{}
+		l.Reserved, l.By, l.Reason, l.Since, l.Until = true, by, why, c.clock.Now(), time.Time{}
 		if life > 0 {
 			l.Until = l.Since.Add(life)
 		}
@@ -97,7 +97,7 @@ func (c *Cluster) bmcXNameOf(name string) string {
 func (c *Cluster) changeHSMLock(name string, change func(*hsmLock)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	if l := c.locks[c.bmcXNameOf(name)]; l != nil {
 		change(l)
 		if !l.Locked && !l.Reserved {
@@ -116,7 +116,7 @@ func (c *Cluster) ComponentLocks(ctx context.Context, xnames []string, keys ...s
 			if l == nil {
 				continue
 			}
-			if l.Reserved && !l.Until.IsZero() && !c.now().Before(l.Until) {
+			if l.Reserved && !l.Until.IsZero() && !c.clock.Now().Before(l.Until) {
 				l.endReservation()
 			}
 			lock := l.Lock

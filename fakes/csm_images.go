@@ -34,7 +34,7 @@ func defaultBootImages() map[string]string {
 func (c *Cluster) AddBootImage(image, name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	c.bootImages[image] = name
 }
 
@@ -42,7 +42,7 @@ func (c *Cluster) AddBootImage(image, name string) {
 func (c *Cluster) RemoveBootImage(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	delete(c.bootImages, image)
 }
 
@@ -51,7 +51,7 @@ func (c *Cluster) RemoveBootImage(image string) {
 func (c *Cluster) BreakBootImage(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	c.unbootable = append(c.unbootable, image)
 }
 

@@ -73,3 +73,19 @@ func (c *Cluster) LockManagementNodes() {
 		c.LockBMC(m.XName(), "installer", "management node")
 	}
 }
+
+// workflowHooks returns some of the Hook objects of CSM's own workflow for workers: name -> label.
+func (r Release) workflowHooks() map[string]string {
+	if r <= CSM12 {
+		return nil
+	}
+	hooks := map[string]string{
+		"move-critical-singleton-pods": "before-all", "ensure-pg-pods-are-healthy": "before-each",
+		"wait-for-cfs-after-rebuild": "after-each", "cos-prechecks-for-worker-reboots": "before-each",
+	}
+	if r == CSM14 {
+		delete(hooks, "cos-prechecks-for-worker-reboots")
+		hooks["check-dvs-services"] = "before-each"
+	}
+	return hooks
+}

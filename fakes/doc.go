@@ -74,10 +74,10 @@
 // ([Cluster.SetBMCCredential]).
 //
 // In Kubernetes, pods have no resource requests, affinities or node-bound volumes. Pods tolerate no taints, except that of a
-// cordon if their [Workload] sets it. DaemonSets have a pod on every node. Controllers react at once. Kubelets write no
+// cordon if their [memkube.Workload] sets it. DaemonSets have a pod on every node. Controllers react at once. Kubelets write no
 // heartbeats, so resource versions change only with relevant updates. Objects other than nodes, pods and budgets never change
 // by themselves, except the leader records of Postgres clusters. The checks do not know a drain's policy: use
-// [Kubernetes.AllowBudgetOverride].
+// [memkube.Admin.AllowBudgetOverride].
 //
 // The masters' etcd ([Cluster.Etcd]) has members, health and snapshots, but no keys.
 //

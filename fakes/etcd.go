@@ -114,7 +114,7 @@ func (m *Machine) joinAsMaster(then func()) {
 		return
 	}
 	boot := m.boots
-	m.c.scheduleAfter(m.c.scaleByPace(10*time.Second), func() {
+	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(10*time.Second), func() {
 		if boot == m.boots {
 			m.joinAsMaster(then)
 		}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/services"
@@ -49,7 +50,7 @@ func ExampleCluster_Check() {
 // A disruption budget blocks an eviction. The error has the API server's message.
 func ExampleCluster_Kube() {
 	w := fakes.New(fakes.Layout{Workers: 2})
-	w.Kubernetes().AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
+	w.Kubernetes().AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "shop", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
 	w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: "db"}, Selector: &kube.Selector{}, MinAvailable: "1"})
 
 	err := w.Kube().Evict(context.Background(), kube.PodRef{Namespace: "shop", Name: "db-0"}, nil)

@@ -126,7 +126,7 @@ func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*Fi
 		from := path.Join(path.Dir(to), name, path.Base(to))
 		for at, f := range arrived {
 			if isUnder(from, at) {
-				m.files[to+at[len(from):]], m.changed[f] = f, m.c.now()
+				m.files[to+at[len(from):]], m.changed[f] = f, m.c.clock.Now()
 			}
 		}
 	case "mode":

@@ -37,7 +37,7 @@ func (m *Machine) startWipe(call *Call, args []string, stdin io.Reader, stdout i
 	}
 	boot := m.boots
 	by := call.By
-	m.c.scheduleAfter(0, func() {
+	m.c.clock.ScheduleAfter(0, func() {
 		if boot == m.boots {
 			(&wipeProcess{m: m, dir: dir, run: run, by: by, input: input, boot: boot}).runWipe()
 		}
@@ -243,7 +243,7 @@ func (p *wipeProcess) eraseDisks(disks []string) {
 		p.exitWithState("done")
 		return
 	}
-	p.m.c.scheduleAfter(p.m.c.layout.Erase, func() {
+	p.m.c.clock.ScheduleAfter(p.m.c.layout.Erase, func() {
 		if p.boot != p.m.boots {
 			return
 		}

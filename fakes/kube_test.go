@@ -17,6 +17,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubetest"
 	"github.com/ncnkit/lifecycle/power"
@@ -39,7 +40,7 @@ func TestKubeConforms(t *testing.T) {
 }
 
 // runInBubble runs a test in a bubble, with a cluster that is checked at its end.
-func runInBubble(t *testing.T, layout fakes.Layout, test func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes)) {
+func runInBubble(t *testing.T, layout fakes.Layout, test func(t *testing.T, w *fakes.Cluster, d memkube.Admin)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, layout)
@@ -98,7 +99,7 @@ func taintsOf(n kube.Node) []string {
 }
 
 func TestKubeNodes(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 1}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		nodes, err := w.Kube().Nodes(t.Context())
 		require.NoError(t, err)
 		got := map[string][]string{}
@@ -120,7 +121,7 @@ func TestKubeNodes(t *testing.T) {
 }
 
 func TestKubeNodeWhoseMachineEnds(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		before := getNode(t, w, "ncn-w001")
 		setPower(t, w, "ncn-w001", power.ActionOff)
 		time.Sleep(3*time.Second + 39*time.Second)
@@ -178,7 +179,7 @@ func podStates(s []string) []string {
 }
 
 func TestKubeRebootRestartsPods(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2, POST: 5 * time.Second, Boot: 10 * time.Second, Pace: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2, POST: 5 * time.Second, Boot: 10 * time.Second, Pace: 1}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		d.AddPod(kube.Pod{Meta: kube.Meta{Name: "bare"}, Node: "ncn-w001"})
 		setPower(t, w, "ncn-w001", power.ActionCycle)
 		time.Sleep(3*time.Second + 3*time.Second + 5*time.Second + 11*time.Second)
@@ -189,7 +190,7 @@ func TestKubeRebootRestartsPods(t *testing.T) {
 }
 
 func TestKubeNodeThatJoinsAnew(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		before := getNode(t, w, "ncn-w001")
 		setPower(t, w, "ncn-w001", power.ActionOff)
 		time.Sleep(time.Minute)
@@ -225,7 +226,7 @@ func TestKubeNodeThatJoinsAnew(t *testing.T) {
 func TestKubeContentCanBeDrained(t *testing.T) {
 	for _, workers := range []int{1, 2, 3, 20} {
 		t.Run(fmt.Sprint(workers), func(t *testing.T) {
-			runInBubble(t, fakes.Layout{Workers: workers}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+			runInBubble(t, fakes.Layout{Workers: workers}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 				for i := range min(workers, 4) {
 					name := fmt.Sprintf("ncn-w%03d", i+1)
 					d.Cordon(name, "ops")
@@ -305,8 +306,8 @@ func TestKubeEviction(t *testing.T) {
 		"not ready, and always let go then": {budgets: []kube.Budget{b(func(b *kube.Budget) { b.MinAvailable, b.AlwaysEvictUnhealthy = "8", true })}, change: func(p *kube.Pod) { p.Conditions = notReady }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
-				d.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "default", Name: "web", Replicas: 8})
+			runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+				d.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "default", Name: "web", Replicas: 8})
 				for _, b := range tt.budgets {
 					d.AddBudget(b)
 				}
@@ -330,7 +331,7 @@ func TestKubeEviction(t *testing.T) {
 }
 
 func TestKubeDeletion(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		ctx, api := t.Context(), w.Kube()
 		long := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "long"}, Node: "ncn-w001", GracePeriod: 20 * time.Second})
 		d.SetPodStopTime(long.Ref(), time.Hour)
@@ -361,7 +362,7 @@ func TestKubeDeletion(t *testing.T) {
 }
 
 func TestKubeScheduling(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 1}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		require.NoError(t, w.Kube().Evict(t.Context(), podRef("services", "cray-bos-etcd-0"), nil))
 		d.Cordon("ncn-w001", "ops")
 		n := getNode(t, w, "ncn-w001")
@@ -376,7 +377,7 @@ func TestKubeScheduling(t *testing.T) {
 }
 
 func TestKubePostgres(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		record := func() map[string]string {
 			o, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{Version: "v1", Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"})
 			require.NoError(t, err)
@@ -422,7 +423,7 @@ func TestKubePostgres(t *testing.T) {
 
 // An API server of Kubernetes 1.36 first notes on the pod that it evicts it, and then deletes it.
 func TestKubeEvictionIsNoted(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{Namespace: "services"})
 		require.NoError(t, err)
 		p := list.Pods[0]
@@ -443,7 +444,7 @@ func TestKubeEvictionIsNoted(t *testing.T) {
 }
 
 func TestKubeWatchWakesWithTheWorld(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		list, err := w.Kube().Pods(t.Context(), kube.PodQuery{})
 		require.NoError(t, err)
 		began := time.Now()
@@ -462,7 +463,7 @@ func TestKubeWatchWakesWithTheWorld(t *testing.T) {
 }
 
 func TestKubeAPIServerGoes(t *testing.T) {
-	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Masters: 1, Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		watch := func() chan error {
 			list, err := w.Kube().Pods(t.Context(), kube.PodQuery{})
 			require.NoError(t, err)
@@ -492,7 +493,7 @@ func TestKubeAPIServerGoes(t *testing.T) {
 }
 
 func TestKubeStaleReads(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
 		d.RemovePod(podRef("default", "a"))
 		w.ServeStale(fakes.KubeRead.Command("pods"))
@@ -510,7 +511,7 @@ func TestKubeStaleReads(t *testing.T) {
 }
 
 func TestKubeFaults(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 2}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w001"})
 		w.LoseReply(fakes.KubeEvict.On("ncn-w001"))
 		require.ErrorIs(t, w.Kube().Evict(t.Context(), p.Ref(), nil), lifecycle.Unknown)
@@ -529,22 +530,22 @@ func TestKubeFaults(t *testing.T) {
 func TestKubeJudges(t *testing.T) {
 	zero, no := time.Duration(0), false
 	for name, tt := range map[string]struct {
-		do   func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes)
+		do   func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin)
 		want string
 	}{
-		"an administrator's cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"an administrator's cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			d.Cordon("ncn-w001", "ops")
 			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
 			require.NoError(t, err)
 		}, "I8"},
-		"another run's cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"another run's cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			d.ChangeNode("ncn-w001", func(n *kube.Node) {
 				n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, "another 1"
 			})
 			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
 			require.NoError(t, err)
 		}, "I8"},
-		"its own cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"its own cordon undone": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			e, _ := lifecycle.ExecutionFrom(ctx)
 			d.ChangeNode("ncn-w001", func(n *kube.Node) {
 				n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, e.Run+" 1"
@@ -552,7 +553,7 @@ func TestKubeJudges(t *testing.T) {
 			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
 			require.NoError(t, err)
 		}, ""},
-		"a cordon lost with the Node": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"a cordon lost with the Node": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			d.Cordon("ncn-w001", "ops")
 			drainNode(t, w, "ncn-w001")
 			setPower(t, w, "ncn-w001", power.ActionCycle)
@@ -560,40 +561,40 @@ func TestKubeJudges(t *testing.T) {
 			time.Sleep(10 * time.Minute)
 			getNode(t, w, "ncn-w001")
 		}, "I8"},
-		"deleted past a budget": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"deleted past a budget": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
 			d.AddBudget(kube.Budget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
 			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
 		}, "I8"},
-		"deleted past a budget, by a rule": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"deleted past a budget, by a rule": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a", Labels: map[string]string{"app": "a"}}, Node: "ncn-w001"})
 			d.AddBudget(kube.Budget{Meta: kube.Meta{Name: "a"}, Selector: &kube.Selector{}, MinAvailable: "1"})
 			d.AllowBudgetOverride("default")
 			require.NoError(t, w.Kube().DeletePod(ctx, p.Ref(), nil))
 		}, ""},
-		"a twin": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
-			d.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
+		"a twin": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+			d.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
 			require.NoError(t, w.Kube().DeletePod(ctx, podRef("default", "db-0"), &zero))
 		}, "I9"},
-		"no twin: the machine is off": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
-			d.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
+		"no twin: the machine is off": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
+			d.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "default", Name: "db", Replicas: 1, On: []string{"ncn-w001"}})
 			setPower(t, w, "ncn-w001", power.ActionOff)
 			time.Sleep(time.Minute)
 			require.NoError(t, w.Kube().DeletePod(ctx, podRef("default", "db-0"), &zero))
 		}, ""},
-		"a twin by a deleted Node": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"a twin by a deleted Node": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			require.NoError(t, w.Kube().DeleteNode(ctx, "ncn-w001", ""))
 			time.Sleep(time.Minute)
 		}, "I9"},
-		"a pod of another node evicted": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"a pod of another node evicted": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			p := d.AddPod(kube.Pod{Meta: kube.Meta{Name: "a"}, Node: "ncn-w002"})
 			require.NoError(t, w.Kube().Evict(ctx, p.Ref(), nil))
 		}, "I2"},
-		"another node patched": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"another node patched": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			_, err := w.Kube().PatchNode(ctx, "ncn-w002", kube.NodePatch{Unschedulable: &no})
 			require.NoError(t, err)
 		}, "I2"},
-		"a node that nobody named": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+		"a node that nobody named": {func(ctx context.Context, t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 			w.RestrictWritesTo("ncn-w002")
 			_, err := w.Kube().PatchNode(ctx, "ncn-w001", kube.NodePatch{Unschedulable: &no})
 			require.NoError(t, err)
@@ -621,7 +622,7 @@ func TestKubeJudges(t *testing.T) {
 }
 
 func TestKubeOut(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 5}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 5}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		w.TakeOutOfService("ops", "a broken switch", "ncn-w001")
 		d.Cordon("ncn-w002", "noc")
 		d.ChangeNode("ncn-w003", func(n *kube.Node) { n.Unschedulable, n.Annotations["lifecycle.ncnkit.io/cordoned-by"] = true, "run 1" })
@@ -641,7 +642,7 @@ func TestKubeOut(t *testing.T) {
 }
 
 func TestKubeSetObject(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, w *fakes.Cluster, d fakes.Kubernetes) {
+	runInBubble(t, fakes.Layout{Workers: 1}, func(t *testing.T, w *fakes.Cluster, d memkube.Admin) {
 		require.NoError(t, d.SetObject(kube.Object{JSON: []byte(`{"apiVersion":"acid.zalan.do/v1","kind":"postgresql","metadata":{"name":"x","namespace":"y","labels":{"a":"b"}},"status":{"PostgresClusterStatus":"Running"}}`)}))
 		got, err := w.Kube().Objects(t.Context(), kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls", Labels: "a=b"})
 		require.NoError(t, err)
@@ -695,8 +696,8 @@ func FuzzKubeSelector(f *testing.F) {
 
 // Every change of an object, also the renewal of a Postgres leader, has its own version and a watch event.
 func TestKubeVersionsMoveWithTheContent(t *testing.T) {
-	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
-		query := fakes.KubeQuery{Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"}
+	runInBubble(t, fakes.Layout{Workers: 3}, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
+		query := memkube.Query{Resource: "endpoints", Namespace: "services", Name: "cray-smd-postgres"}
 		seen := map[string]string{} // by version
 		var first int64
 		for range 20 {
@@ -715,7 +716,7 @@ func TestKubeVersionsMoveWithTheContent(t *testing.T) {
 		}
 		require.GreaterOrEqual(t, len(seen), 10, "a leader renews its record every 10 s")
 		told, enough := 0, errors.New("enough")
-		require.ErrorIs(t, w.KubeStore().Watch(t.Context(), query, first, "", func(fakes.KubeChange) error {
+		require.ErrorIs(t, w.KubeStore().Watch(t.Context(), query, first, "", func(memkube.Change) error {
 			if told++; told == len(seen)-1 {
 				return enough
 			}

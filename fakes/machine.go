@@ -30,8 +30,6 @@ type Machine struct {
 	xname         string // content of /etc/cray/xname
 	bootFinished  bool   // the boot has finished
 	hasPods       bool   // the pods that a drain leaves are running
-	kubelet       bool   // the kubelet runs, and its node is registered
-	kubeletEpoch  int    // counts the kubelet's stops and starts, so that an older timer does nothing
 	files         map[string]*File
 	cephFiles     map[string]*File    // on volumes that have outlasted an installation, until the new system starts
 	changed       map[*File]time.Time // ctime of the files for which it differs from ModTime
@@ -88,7 +86,7 @@ func (m *Machine) Name() string { return m.node.Name }
 func (m *Machine) Generation() int {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	return m.generation
 }
 
@@ -96,7 +94,7 @@ func (m *Machine) Generation() int {
 func (m *Machine) BootID() string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	return m.bootID
 }
 
@@ -111,7 +109,7 @@ func (m *Machine) HostKey() ed25519.PrivateKey {
 func (m *Machine) Up() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	return m.up
 }
 
@@ -171,7 +169,7 @@ func (m *Machine) UUID() string {
 func (m *Machine) ReplaceBoard() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	m.uuid, m.boot = stableid.UUID("dmi", m.uuid), power.Boot{Device: power.DeviceNone}
 }
 
@@ -181,7 +179,7 @@ func (m *Machine) ReplaceBoard() {
 func (m *Machine) ReplaceDisks() error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	if m.power != power.Off {
 		return lifecycle.Errorf(lifecycle.Precondition, "fakes.ReplaceDisks", m.node.Name, "the machine is on: turn it off")
 	}

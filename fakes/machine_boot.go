@@ -25,10 +25,10 @@ func (m *Machine) losePower() {
 
 func (m *Machine) stopSystem() {
 	if m.up {
-		m.up, m.downSince = false, m.c.now()
+		m.up, m.downSince = false, m.c.clock.Now()
 		close(m.down)
 		m.recordOutage()
-		m.c.kube.handleKubeletStop(m)
+		m.c.kube.HandleKubeletStop(m.node.Name)
 		if m.node.Role == lifecycle.Master {
 			_ = m.c.etcd.Stop(m.node.Name)
 		}
@@ -43,7 +43,7 @@ func (m *Machine) powerOn() {
 	m.power = power.On
 	m.boots++
 	boot := m.boots
-	m.c.scheduleAfter(m.c.layout.POST, func() {
+	m.c.clock.ScheduleAfter(m.c.layout.POST, func() {
 		if boot == m.boots {
 			m.runFirmware(boot)
 		}
@@ -104,7 +104,7 @@ func (m *Machine) runInitramfs(boot int) {
 	if m.c.isImageUnbootable(m.image) || m.c.isImageUnbootable(cmdline.Value(params, "metal.server")) {
 		return
 	}
-	m.c.scheduleAfter(m.c.layout.Boot/2, func() {
+	m.c.clock.ScheduleAfter(m.c.layout.Boot/2, func() {
 		if boot != m.boots {
 			return
 		}
@@ -115,7 +115,7 @@ func (m *Machine) runInitramfs(boot int) {
 			return
 		}
 		m.c.bss.RecordFetch(m.node.XName, "user-data")
-		m.c.scheduleAfter(m.c.layout.Boot-m.c.layout.Boot/2, func() {
+		m.c.clock.ScheduleAfter(m.c.layout.Boot-m.c.layout.Boot/2, func() {
 			if boot == m.boots {
 				m.retryUntil(func() bool { return !first || m.findDownBootSource() == nil }, m.finishBoot)
 			}
@@ -213,7 +213,7 @@ func (m *Machine) finishBoot() {
 	m.bootFinished, m.hasPods = true, m.isKubernetesNode()
 	m.finishCloudInit()
 	if m.c.kube != nil {
-		m.joinAsMaster(func() { m.c.kube.handleMachineBoot(m) })
+		m.joinAsMaster(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
 	}
 	if !m.isKubernetesNode() {
 		m.clearOutage()
@@ -250,7 +250,7 @@ func (m *Machine) retryUntil(ready func() bool, then func()) {
 		return
 	}
 	boot := m.boots
-	m.c.scheduleAfter(m.c.scaleByPace(30*time.Second), func() {
+	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(30*time.Second), func() {
 		if boot == m.boots {
 			m.retryUntil(ready, then)
 		}
@@ -285,7 +285,7 @@ func (m *Machine) finishCloudInit() {
 		return
 	}
 	m.putFile(cloudInitDisabled, "", 0o644)
-	m.files[cloudInitDisabled].ModTime = m.c.now().Add(-time.Nanosecond) // a fake clock may stand still until the next change
+	m.files[cloudInitDisabled].ModTime = m.c.clock.Now().Add(-time.Nanosecond) // a fake clock may stand still until the next change
 	m.putFile("/var/log/cloud-init-output.log", "The system is finally up, after 183.52 seconds\n", 0o640)
 	m.putFile(cloudInitResult, "{}\n", 0o644)
 	if m.c.layout.PhoneHome {
@@ -302,6 +302,6 @@ func (m *Machine) phoneHome() {
 	case m.boots == 0: // the initial boot of a new cluster
 		store()
 	default:
-		m.c.scheduleAfter(bssWriteDelay, store)
+		m.c.clock.ScheduleAfter(bssWriteDelay, store)
 	}
 }

@@ -26,14 +26,14 @@ type File struct {
 func (m *Machine) mkdirAll(name string, mode fs.FileMode) {
 	for d := name; d != "/" && d != "."; d = path.Dir(d) {
 		if _, ok := m.files[d]; !ok {
-			m.files[d] = &File{Mode: fs.ModeDir | mode.Perm() | mode&fs.ModeSticky, ModTime: m.c.now()}
+			m.files[d] = &File{Mode: fs.ModeDir | mode.Perm() | mode&fs.ModeSticky, ModTime: m.c.clock.Now()}
 		}
 	}
 }
 
 func (m *Machine) putFile(name, data string, mode fs.FileMode) {
 	m.mkdirAll(path.Dir(name), 0o755)
-	m.files[name] = &File{Mode: mode, Data: []byte(data), ModTime: m.c.now()}
+	m.files[name] = &File{Mode: mode, Data: []byte(data), ModTime: m.c.clock.Now()}
 }
 
 // ReadFile returns the content of a file, also in /proc and /sys. Symbolic links are followed.
@@ -131,7 +131,7 @@ func (m *Machine) WriteFile(name string, f File) error {
 		return &fs.PathError{Op: "open", Path: name, Err: fs.ErrNotExist}
 	}
 	f.Data = slices.Clone(f.Data)
-	f.ModTime = m.c.now()
+	f.ModTime = m.c.clock.Now()
 	m.files[name] = &f
 	return nil
 }
@@ -151,7 +151,7 @@ func (m *Machine) makeDir(name string, mode fs.FileMode) error {
 	if _, ok := m.files[path.Dir(name)]; !ok && path.Dir(name) != "/" {
 		return &fs.PathError{Op: "mkdir", Path: name, Err: fs.ErrNotExist}
 	}
-	m.files[name] = &File{Mode: fs.ModeDir | mode.Perm(), ModTime: m.c.now()}
+	m.files[name] = &File{Mode: fs.ModeDir | mode.Perm(), ModTime: m.c.clock.Now()}
 	return nil
 }
 
@@ -264,9 +264,9 @@ func (m *Machine) Create(name string, mode fs.FileMode, truncate bool) error {
 	case m.findDevice(name) != nil || isUnder("/proc", name) || isUnder("/sys", name):
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EACCES}
 	case !ok:
-		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.c.now()}
+		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.c.clock.Now()}
 	case truncate:
-		f.Data, f.ModTime = nil, m.c.now()
+		f.Data, f.ModTime = nil, m.c.clock.Now()
 	}
 	return nil
 }
@@ -280,7 +280,7 @@ func (m *Machine) Append(name string, data []byte) error {
 		return &fs.PathError{Op: "write", Path: name, Err: syscall.EBADF}
 	}
 	f.Data = append(f.Data, data...)
-	f.ModTime = m.c.now()
+	f.ModTime = m.c.clock.Now()
 	return nil
 }
 
@@ -296,7 +296,7 @@ func (m *Machine) PutFile(name string, f File) error {
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EIO}
 	}
 	m.mkdirAll(path.Dir(name), 0o755)
-	m.changed[&f] = m.c.now()
+	m.changed[&f] = m.c.clock.Now()
 	m.files[name] = &f
 	return nil
 }

@@ -16,7 +16,7 @@ const pullImageCommand = "ncn.pull-image"
 func (m *Machine) Images() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	return slices.Sorted(maps.Keys(m.images))
 }
 

@@ -70,7 +70,7 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 		if m.power == power.Off && (a == power.ActionCycle || a == power.ActionReset) {
 			return lifecycle.Errorf(lifecycle.Precondition, "fakes.Power", b.Name, "the chassis is off (completion code 0xd5)")
 		}
-		f.c.scheduleAfter(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
+		f.c.clock.ScheduleAfter(f.c.layout.PowerDelay, func() { m.applyPowerAction(a) })
 		return nil
 	})
 }
@@ -79,13 +79,13 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 func (m *Machine) Reboot() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	m.scheduleReboot()
 }
 
 func (m *Machine) scheduleReboot() {
 	boot := m.boots
-	m.c.scheduleAfter(m.c.layout.PowerDelay, func() {
+	m.c.clock.ScheduleAfter(m.c.layout.PowerDelay, func() {
 		if boot == m.boots && m.up && !m.ignoresShutdown {
 			m.stopSystem()
 			m.powerOn()
@@ -118,7 +118,7 @@ func (m *Machine) applyPowerAction(action power.Action) {
 		if m.power == power.On && !m.ignoresShutdown {
 			m.stopSystem()
 			boot := m.boots
-			m.c.scheduleAfter(shutdownDelays*m.c.layout.PowerDelay, func() {
+			m.c.clock.ScheduleAfter(shutdownDelays*m.c.layout.PowerDelay, func() {
 				if boot == m.boots {
 					m.losePower()
 				}
@@ -131,7 +131,7 @@ func (m *Machine) applyPowerAction(action power.Action) {
 	case power.ActionCycle, power.ActionReset:
 		if m.power == power.On {
 			m.losePower()
-			m.c.scheduleAfter(powerCycleOffTime, func() {
+			m.c.clock.ScheduleAfter(powerCycleOffTime, func() {
 				if m.power == power.Off {
 					m.powerOn()
 				}

@@ -25,7 +25,7 @@ func (m *Machine) ConnectHardware(o RealHardware) {
 func (m *Machine) ReportUp(bootID, params string, installed bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	m.stopSystem()
 	m.power, m.bootID, m.cmdline, m.image = power.On, bootID, params, cmdline.Value(params, "metal.server")
 	if installed {
@@ -42,7 +42,7 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 		}
 	}
 	m.up, m.bootFinished, m.down = true, true, make(chan struct{})
-	m.joinAsMaster(func() { m.c.kube.handleMachineBoot(m) })
+	m.joinAsMaster(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
 	if !m.isKubernetesNode() {
 		m.clearOutage()
 	}
@@ -54,7 +54,7 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 func (m *Machine) ReportDown() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	m.stopSystem()
 }
 

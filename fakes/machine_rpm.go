@@ -45,10 +45,10 @@ func writeRPMHeader(b *bytes.Buffer, tags []rpmTag) {
 func (c *Cluster) LockPackages(node string, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	m := c.machines[node]
 	m.rpmLocks++
-	c.scheduleAfter(d, func() { m.rpmLocks-- })
+	c.clock.ScheduleAfter(d, func() { m.rpmLocks-- })
 }
 
 // Package returns the name, version and architecture (NEVRA) of an installed package, and whether it is installed. Only
@@ -56,7 +56,7 @@ func (c *Cluster) LockPackages(node string, d time.Duration) {
 func (m *Machine) Package(name string) (nevra string, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	nevra, ok = m.packages[name]
 	return nevra, ok
 }
@@ -65,7 +65,7 @@ func (m *Machine) Package(name string) (nevra string, ok bool) {
 func (m *Machine) InstallPackage(data []byte) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	return m.installRPM(data)
 }
 

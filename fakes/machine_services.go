@@ -36,7 +36,7 @@ func (m *Machine) writeServiceFiles() {
 		m.putFile(spireScript, "fake-spire-join\n", 0o755)
 		if strings.Contains(m.image, "/boot-images/") {
 			m.putFile(encryptionDir+"default.yaml", "resources: [{resources: [secrets], providers: [{identity: {}}]}]\n", 0o400)
-			m.files[encryptionDir+"current.yaml"] = &File{Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.now()}
+			m.files[encryptionDir+"current.yaml"] = &File{Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.clock.Now()}
 		}
 	case lifecycle.Storage:
 		m.putFile(hostKeyFile, m.authorizedKey()+"\n", 0o644)
@@ -117,7 +117,7 @@ func (m *Machine) encryptionKeys() string {
 func (m *Machine) ReadsSecrets() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.c.runDueTimers()
+	m.c.clock.RunDueTimers()
 	return m.readsSecrets()
 }
 

@@ -14,7 +14,7 @@ func (c *Cluster) TakeOutOfService(by, why string, names ...string) {
 	defer c.mu.Unlock()
 	for _, name := range names {
 		c.outages[name] = lifecycle.Outage{Host: name, By: by, Reason: why}
-		c.kube.cordonAsAdmin(name, by)
+		c.kube.CordonAsAdmin(name, by)
 	}
 }
 
@@ -24,7 +24,7 @@ func (c *Cluster) ReturnToService(names ...string) {
 	defer c.mu.Unlock()
 	for _, name := range names {
 		delete(c.outages, name)
-		c.kube.uncordonAsAdmin(name)
+		c.kube.UncordonAsAdmin(name)
 	}
 }
 
@@ -36,7 +36,7 @@ func (c *Cluster) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, err
 			all = append(all, o)
 		}
 		for _, m := range c.sortedMachines() {
-			o, isOut := c.kube.nodeOutage(m.node.Name)
+			o, isOut := c.kube.NodeOutage(m.node.Name)
 			switch _, taken := c.outages[m.node.Name]; {
 			case taken:
 			case !m.up && o.By == "":

@@ -13,7 +13,7 @@ import (
 func (c *Cluster) Snapshot(name string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.runDueTimers()
+	c.clock.RunDueTimers()
 	m := c.machines[name]
 	if m == nil {
 		return ""
@@ -45,31 +45,6 @@ func (c *Cluster) Snapshot(name string) string {
 	slices.Sort(keys)
 	keys = slices.Compact(keys) // killed attempts leave archives without a manifest
 	fmt.Fprintf(&b, "objects %v\n", keys)
-	c.kube.describeNode(&b, name)
+	c.kube.DescribeNode(&b, name)
 	return b.String()
-}
-
-// describeNode describes the node, and the pods that belong to this node. Other pods are left out, because their nodes depend on
-// the scheduler.
-func (k *kubeState) describeNode(b *strings.Builder, name string) {
-	it := k.nodes.findItem("", name)
-	if it == nil {
-		fmt.Fprintln(b, "no Node")
-		return
-	}
-	n := it.rec.Node
-	taints := slices.DeleteFunc(slices.Clone(n.Taints), isTransientTaint)
-	fmt.Fprintf(b, "node labels %v taints %v cordoned %v\n", n.Labels, taints, n.Unschedulable)
-	for _, key := range slices.Sorted(maps.Keys(n.Annotations)) {
-		value := n.Annotations[key]
-		if strings.HasPrefix(key, "lifecycle.ncnkit.io/") {
-			value = "…" // a run's ID
-		}
-		fmt.Fprintf(b, "annotation %s %s\n", key, value)
-	}
-	for _, s := range k.workloads {
-		if s.isPerNode() {
-			fmt.Fprintf(b, "pods of %s %s/%s: %v\n", s.Kind, s.Namespace, s.Name, s.byNode[name] != nil)
-		}
-	}
 }

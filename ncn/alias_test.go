@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -28,7 +29,7 @@ func siteWithAliases(w *fakes.Cluster) *ncn.Site {
 
 // I6: a node under another name is locked by the run that drives it.
 func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site := siteWithAliases(w)
 		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
@@ -46,7 +47,7 @@ func TestAliasIsLockedByTheRunOfTheNode(t *testing.T) {
 
 // Target, backup, cordon and errors have the inventory's name of the node, whichever was typed.
 func TestPlanHasTheInventorysName(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		site := siteWithAliases(w)
 		var hooked string
 		p, err := site.Host("ncn-w001-nmn").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Before("drain", func(host string) []lifecycle.Step {
@@ -67,7 +68,7 @@ func TestPlanHasTheInventorysName(t *testing.T) {
 }
 
 func TestHostsRefuseTwoNamesOfOneNode(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site := siteWithAliases(w)
 		_, err := site.Hosts(t.Context(), "ncn-w001", "ncn-w002", "ncn-w001-nmn")
 		require.ErrorIs(t, err, lifecycle.Invalid)
@@ -80,7 +81,7 @@ func TestHostsRefuseTwoNamesOfOneNode(t *testing.T) {
 
 // A rollout takes a node under its own name only, else it would rebuild it once for each name.
 func TestRolloutRefusesAliases(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site := siteWithAliases(w)
 		r := rollout.Rollout{
 			ID: "r1", Hosts: []string{"ncn-w001", "ncn-w001-nmn"}, Policy: rollout.Policy{MaxConcurrent: 1, Budget: rollout.Budget{Total: rollout.IntOrPercent{Count: 2}}},

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -18,7 +19,7 @@ func TestLockedBMC(t *testing.T) {
 		site.Power = power.Guard(site.Power, w.Locks())
 		return site
 	}
-	untouched := func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes, err error) {
+	untouched := func(t *testing.T, w *fakes.Cluster, k memkube.Admin, err error) {
 		require.ErrorIs(t, err, lifecycle.Conflict)
 		require.ErrorContains(t, err, "alice")
 		require.Zero(t, countCalls(w, fakes.KubeEvict, ""))
@@ -27,7 +28,7 @@ func TestLockedBMC(t *testing.T) {
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 	}
 	t.Run("before the plan", func(t *testing.T) {
-		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 			w.LockBMC("ncn-w001", "alice", "firmware update")
 			err := planAndRunRebuild(t.Context(), w, guarded(w), nil)
 			untouched(t, w, k, err)
@@ -37,13 +38,13 @@ func TestLockedBMC(t *testing.T) {
 		})
 	})
 	t.Run("after the plan", func(t *testing.T) {
-		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 			err := planAndRunRebuild(t.Context(), w, guarded(w), func() { w.LockBMC("ncn-w001", "alice", "firmware update") })
 			untouched(t, w, k, err)
 		})
 	})
 	t.Run("behind a fallback", func(t *testing.T) {
-		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 			w.LockBMC("ncn-w001", "alice", "firmware update")
 			site := w.Site()
 			site.Power = power.Fallback(power.Guard(site.Power, w.Locks()), power.Guard(site.Power, w.Locks()))
@@ -51,7 +52,7 @@ func TestLockedBMC(t *testing.T) {
 		})
 	})
 	t.Run("another node's", func(t *testing.T) {
-		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 			w.LockBMC("ncn-w002", "alice", "firmware update")
 			require.NoError(t, planAndRunRebuild(t.Context(), w, guarded(w), nil))
 		})
@@ -71,7 +72,7 @@ func TestUnusableBMC(t *testing.T) {
 		"it is of another machine":  {func(w *fakes.Cluster) { w.MisreportPower(fakes.PowerState.On(node).Times(10_000)) }, lifecycle.Precondition, "reports that the machine is off"},
 		"nobody answers at all now": {func(w *fakes.Cluster) { w.Fail(fakes.PowerState.On(node).Times(10_000), lifecycle.Unavailable) }, lifecycle.Unavailable, "BMC"},
 	} {
-		untouched := func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes, err error) {
+		untouched := func(t *testing.T, w *fakes.Cluster, k memkube.Admin, err error) {
 			require.ErrorContains(t, err, c.says)
 			require.Zero(t, countCalls(w, fakes.KubeEvict, ""))
 			require.Zero(t, countCalls(w, fakes.PowerSet, ""))
@@ -79,7 +80,7 @@ func TestUnusableBMC(t *testing.T) {
 			require.Equal(t, 1, w.Machine(node).Generation())
 		}
 		t.Run(name+", before the plan", func(t *testing.T) {
-			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 				c.spoil(w)
 				err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 				untouched(t, w, k, err)
@@ -88,7 +89,7 @@ func TestUnusableBMC(t *testing.T) {
 			})
 		})
 		t.Run(name+", after the plan", func(t *testing.T) {
-			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 				untouched(t, w, k, planAndRunRebuild(t.Context(), w, w.Site(), func() { c.spoil(w) }))
 			})
 		})

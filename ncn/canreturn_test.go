@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -116,7 +117,7 @@ func TestCanReturn(t *testing.T) {
 		}
 	})
 	withAllRoles(t, "DHCP is down", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		w.Kubernetes().AddWorkload(fakes.Workload{
+		w.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "Deployment", Namespace: "services", Name: "cray-dhcp-kea", Replicas: 1, On: []string{"ncn-w002"},
 			Labels: map[string]string{"app.kubernetes.io/name": "cray-dhcp-kea"},
 		})

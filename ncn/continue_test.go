@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/journal"
@@ -58,7 +59,7 @@ func continueJob(t *testing.T, jobs *job.Service) {
 
 func TestUpgradeGoesOnAfterItsFailedHostWasRepaired(t *testing.T) {
 	for _, op := range []ncn.Op{ncn.OpUpgrade, ncn.OpRebuild} {
-		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 			spec := upgradeSpec(threeWorkers...)
 			spec.Op, spec.StorageImage = op, nil
 			jobs := runFailingJob(t, w, spec, "ncn-w001", "power-off")
@@ -72,7 +73,7 @@ func TestUpgradeGoesOnAfterItsFailedHostWasRepaired(t *testing.T) {
 // The node runs the right image all the time, which proves no rebuild.
 func TestContinueRebuildsAFailedNodeWithANewPlan(t *testing.T) {
 	for _, step := range []string{"backup", "power-off"} {
-		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 			spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: threeWorkers[:2], Role: ncn.Worker}
 			jobs := runFailingJob(t, w, spec, "ncn-w001", step)
 			continueJob(t, jobs)
@@ -90,7 +91,7 @@ func TestContinueRebuildsAFailedNodeWithANewPlan(t *testing.T) {
 }
 
 func TestContinueDoesNotAcceptANodeWithoutItsFiles(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		m := w.Machine("ncn-w001")
 		require.NoError(t, m.PutFile("/root/.ssh/config", fakes.File{Mode: 0o600, Data: []byte("mine")}))
 		continueJob(t, runFailingJob(t, w, upgradeSpec(m.Name()), m.Name(), "restore"))
@@ -101,7 +102,7 @@ func TestContinueDoesNotAcceptANodeWithoutItsFiles(t *testing.T) {
 }
 
 func TestContinueReturnsANodeThatARebootHasLeftOff(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "on" {
 				return lifecycle.Denied.Errorf("refused")
@@ -132,7 +133,7 @@ func TestFailedHostIsSkipped(t *testing.T) {
 }
 
 func TestRepeatedUpgradeLeavesUpgradedNodesAlone(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		hosts := []string{"ncn-s001", "ncn-m002", "ncn-w001", "ncn-w002"}
 		require.NoError(t, ncn.Upgrade(t.Context(), w.Site(), hosts[:3], newImages...))
 		spec := upgradeSpec(hosts...)
@@ -155,7 +156,7 @@ func TestRebuildOfSeveralRolesHasTheOrderOfAnUpgrade(t *testing.T) {
 }
 
 func TestServiceWithAnotherJournalIsRefused(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		spec, other := ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers}, journal.NewMemory()
 		_, err := job.New(other, ncn.Kind(w.Site())).Submit(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Invalid)
@@ -189,7 +190,7 @@ func interruptAt(t *testing.T, step string) (context.Context, lifecycle.Option) 
 func TestControllerLeavesItsOwnNodeToOthers(t *testing.T) {
 	for name, begun := range map[string]bool{"before the node's run": false, "during the node's run": true} {
 		t.Run(name, func(t *testing.T) {
-			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 				first, own := newJobService(newSiteOnNode(w, "ncn-m002")), newJobService(newSiteOnNode(w, "ncn-m001"))
 				id, err := first.Submit(t.Context(), upgradeSpec("ncn-m001"))
 				require.NoError(t, err)
@@ -240,7 +241,7 @@ func TestJobDoesAllOtherNodesBeforeItsHandover(t *testing.T) {
 
 func TestRunThatIsResumedOnItsOwnNodeChangesNothingMore(t *testing.T) {
 	for _, step := range []string{"wipe", "power-off"} {
-		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 			p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 			require.NoError(t, err)
 			ctx, dies := interruptAt(t, step)
@@ -259,7 +260,7 @@ func TestDisarmWorksWhileADeadRunHasTheNode(t *testing.T) {
 		func(ctx context.Context, s *ncn.Site) error { return ncn.Disarm(ctx, s.Host("ncn-w001")) },
 		func(ctx context.Context, s *ncn.Site) error { return newJobService(s).Run(ctx, spec) },
 	} {
-		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+		runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 			ctx, die := context.WithCancel(t.Context())
 			defer die()
 			var whileDriven atomic.Pointer[error]

@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 )
@@ -15,9 +16,9 @@ import (
 // An operator lifts a budget that allows nothing only when it sees the cordon, so no verb may wait
 // for the budget before it cordons.
 func TestOperatorLiftsBudget(t *testing.T) {
-	operators := map[string]func(fakes.Kubernetes){
-		"Longhorn removes the budget": func(k fakes.Kubernetes) { k.RemoveBudget("user", "db-never") },
-		"CloudNativePG relabels the primary": func(k fakes.Kubernetes) {
+	operators := map[string]func(memkube.Admin){
+		"Longhorn removes the budget": func(k memkube.Admin) { k.RemoveBudget("user", "db-never") },
+		"CloudNativePG relabels the primary": func(k memkube.Admin) {
 			for _, p := range k.Pods() {
 				if p.Namespace == "user" {
 					k.ChangePod(p.Ref(), func(p *kube.Pod) { p.Labels = map[string]string{"app": "replica"} })
@@ -33,7 +34,7 @@ func TestOperatorLiftsBudget(t *testing.T) {
 	for operator, lift := range operators {
 		for name, verb := range verbs {
 			t.Run(operator+"/"+name, func(t *testing.T) {
-				runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+				runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 					addBlockingBudget(k, "ncn-w001")
 					time.Sleep(time.Minute)
 					done := make(chan error, 1)
@@ -53,7 +54,7 @@ func TestOperatorLiftsBudget(t *testing.T) {
 
 // Rook keeps a blocking budget for as long as an OSD is down.
 func TestLastingBudgetIsNamed(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
 		time.Sleep(time.Minute)
 		require.ErrorContains(t, ncn.Drain(t.Context(), w.Site().Host("ncn-w001")), "budget db-never")

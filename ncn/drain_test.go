@@ -13,34 +13,35 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
 
 // runOnFakeCluster runs f on a cluster of three of each role.
-func runOnFakeCluster(t *testing.T, f func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes)) {
+func runOnFakeCluster(t *testing.T, f func(t *testing.T, w *fakes.Cluster, k memkube.Admin)) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		f(t, w, w.Kubernetes())
 	})
 }
 
-func kubeNode(t *testing.T, k fakes.Kubernetes, name string) kube.Node {
+func kubeNode(t *testing.T, k memkube.Admin, name string) kube.Node {
 	n, ok := k.Node(name)
 	require.True(t, ok, "%s is not in Kubernetes", name)
 	return n
 }
 
 // addBlockingBudget adds a disruption budget that allows no eviction of the StatefulSet pods on the node.
-func addBlockingBudget(k fakes.Kubernetes, node string) {
-	k.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "user", Name: "db", Replicas: 1, On: []string{node}})
+func addBlockingBudget(k memkube.Admin, node string) {
+	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "user", Name: "db", Replicas: 1, On: []string{node}})
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "user", Name: "db-never"}, MaxUnavailable: "0",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "db"}}})
 }
 
 func TestDrainAndUncordon(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		host := w.Site().Host("ncn-w001")
 		p, err := ncn.PredictDrain(t.Context(), host)
 		require.NoError(t, err)
@@ -63,7 +64,7 @@ func TestDrainAndUncordon(t *testing.T) {
 
 // A worker that was removed from Kubernetes is out, though Kubernetes does not list it.
 func TestUnavailableNodesIncludeRemovedNodes(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		k.RemoveNode("ncn-w001")
 		out, err := w.Site().UnavailableNodes(t.Context())
 		require.NoError(t, err)
@@ -73,7 +74,7 @@ func TestUnavailableNodesIncludeRemovedNodes(t *testing.T) {
 
 // The blocking pod is reported within one poll, and named in the error at the deadline. The node is then uncordoned.
 func TestDrainBlocked(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
 		before := kubeNode(t, k, "ncn-w001")
 		began := time.Now()
@@ -114,7 +115,7 @@ func containsAll(s string, all ...string) bool {
 
 // A rollout's error leads to the cause of each failed host.
 func TestRolloutErrorHasTheCause(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
 		drain := &ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}, Seconds: 120}
 		err := newJobService(w.Site()).Run(t.Context(), ncn.Spec{Op: ncn.OpDrain, Hosts: []string{"ncn-w001"}, Drain: drain})
@@ -127,7 +128,7 @@ func TestRolloutErrorHasTheCause(t *testing.T) {
 
 // A run that waits until another worker can take the pods is canceled at once.
 func TestCancelWhileWaitingForCapacity(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		k.Cordon("ncn-w002", "ops")
 		k.Cordon("ncn-w003", "ops")
 		site := w.Site()
@@ -157,17 +158,17 @@ func TestCancelWhileWaitingForCapacity(t *testing.T) {
 // Planning refuses everything that the drain would refuse, before anything is changed or recorded.
 func TestDrainRefused(t *testing.T) {
 	for name, tt := range map[string]struct {
-		spoil func(*fakes.Cluster, fakes.Kubernetes)
+		spoil func(*fakes.Cluster, memkube.Admin)
 		host  string
 		args  ncn.DrainArgs
 		kind  lifecycle.Kind
 		says  string
 	}{
-		"a pod without a controller": {func(_ *fakes.Cluster, k fakes.Kubernetes) {
+		"a pod without a controller": {func(_ *fakes.Cluster, k memkube.Admin) {
 			k.AddPod(kube.Pod{Meta: kube.Meta{Namespace: "user", Name: "bare"}, Node: "ncn-w001"})
 		}, "ncn-w001", ncn.DrainArgs{Policy: kube.Policy{EmptyDir: true}}, lifecycle.Precondition, "user/bare"},
-		"local data": {func(_ *fakes.Cluster, k fakes.Kubernetes) {
-			k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "user", Name: "cache", Replicas: 1, EmptyDirs: []string{"scratch"}, On: []string{"ncn-w001"}})
+		"local data": {func(_ *fakes.Cluster, k memkube.Admin) {
+			k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "user", Name: "cache", Replicas: 1, EmptyDirs: []string{"scratch"}, On: []string{"ncn-w001"}})
 		}, "ncn-w001", ncn.DrainArgs{}, lifecycle.Precondition, "scratch"},
 		"a policy that deletes without saying why": {nil, "ncn-w001",
 			ncn.DrainArgs{Policy: kube.Policy{Default: kube.Rule{Action: kube.Delete}}}, lifecycle.Invalid, "set reason"},
@@ -176,7 +177,7 @@ func TestDrainRefused(t *testing.T) {
 		"an unknown node":     {nil, "ncn-w009", ncn.DrainArgs{}, lifecycle.NotFound, "ncn-w009"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 				if tt.spoil != nil {
 					tt.spoil(w, k)
 				}
@@ -195,7 +196,7 @@ func TestDrainRefused(t *testing.T) {
 
 // A rule that says why is the acknowledgement: then pods go past their budgets, and the reason is in the journal.
 func TestDrainDeletesWhereAcknowledged(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		addBlockingBudget(k, "ncn-w001")
 		k.AllowBudgetOverride("user")
 		because := "CHG-4711: the owner of user/db agreed"
@@ -213,7 +214,7 @@ func TestDrainDeletesWhereAcknowledged(t *testing.T) {
 // An administrator's cordon survives the verbs, and a rebuild in which the Node is made anew; so do labels that no kubelet
 // sets.
 func TestAdministratorsCordonStays(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		k.Cordon("ncn-w001", "ops")
 		before := kubeNode(t, k, "ncn-w001")
 		host := w.Site().Host("ncn-w001")
@@ -236,7 +237,7 @@ func TestAdministratorsCordonStays(t *testing.T) {
 
 // The cordon of a run that is not known to be over is not taken away under it: who asks is told what to do with the run.
 func TestCordonOfAnOpenRunStays(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		require.NoError(t, kube.Cordon(t.Context(), w.Kube(), "ncn-w001", kube.WithOwner("r-7")))
 		err := ncn.Uncordon(t.Context(), w.Site().Host("ncn-w001"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
@@ -247,7 +248,7 @@ func TestCordonOfAnOpenRunStays(t *testing.T) {
 
 // A program that calls kube.Drain outside a run leaves a cordon that belongs to no run: Uncordon removes it.
 func TestUncordonAfterADrainOutsideARun(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		require.NoError(t, kube.Drain(t.Context(), w.Kube(), "ncn-w001", kube.WithPolicy(kube.Policy{EmptyDir: true})))
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 		require.NoError(t, ncn.Uncordon(t.Context(), w.Site().Host("ncn-w001")))
@@ -257,7 +258,7 @@ func TestUncordonAfterADrainOutsideARun(t *testing.T) {
 
 // A cordon that an administrator made after the plan would be lost with the Node: the rebuild ends before anything is erased.
 func TestCordonAfterThePlan(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		k.Cordon("ncn-w001", "ops")
@@ -271,7 +272,7 @@ func TestCordonAfterThePlan(t *testing.T) {
 
 // The cordon that a failed rebuild left goes with the next one that succeeds.
 func TestCordonOfAFailedRebuildGoesWithTheNext(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		site := w.Site()
 		run := func() error {
 			p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
@@ -308,7 +309,7 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 		}, lifecycle.Denied, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
 				tt.fault(w)
@@ -322,9 +323,9 @@ func TestFailedRebuildAndTheCordon(t *testing.T) {
 
 // The scheduler puts a pod that tolerates cordons back onto the node, which is the emptiest. That holds no rebuild up.
 func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
-		k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "user", Name: "operator", Replicas: 1, On: []string{"ncn-w001"}, ToleratesCordon: true})
-		k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "user", Name: "ballast", Replicas: 60, On: slices.Repeat([]string{"ncn-w002", "ncn-w003"}, 30)})
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
+		k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "user", Name: "operator", Replicas: 1, On: []string{"ncn-w001"}, ToleratesCordon: true})
+		k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "user", Name: "ballast", Replicas: 60, On: slices.Repeat([]string{"ncn-w002", "ncn-w003"}, 30)})
 		time.Sleep(time.Minute)
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
@@ -341,7 +342,7 @@ func TestRebuildWithAPodThatToleratesTheCordon(t *testing.T) {
 
 // A pod that runs on the node between its drain and its wipe is named: a person may be debugging.
 func TestWipeNamesPodsScheduledAfterDrain(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		debugged := ncn.After("drain", func(string) []lifecycle.Step {
 			return []lifecycle.Step{{ID: "debug", Effect: lifecycle.Idempotent, Do: func(context.Context) error {
 				k.AddPod(kube.Pod{Meta: kube.Meta{Name: "node-debugger"}, Node: "ncn-w001", ToleratesCordon: true})
@@ -384,7 +385,7 @@ func TestDrainsDoNotWaitForEachOther(t *testing.T) {
 
 // PostRebuildKube restores the content projection that the backup has recorded.
 func TestPreAndPostRebuild(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		site := w.Site()
 		host := site.Host("ncn-w001")
 		images := w.Machine("ncn-w002").Images()
@@ -407,14 +408,14 @@ func TestPreAndPostRebuild(t *testing.T) {
 // Each condition before a rebuild stops it before anything is drained.
 func TestRebuildWaitsForServices(t *testing.T) {
 	for name, tt := range map[string]struct {
-		spoil func(*fakes.Cluster, fakes.Kubernetes)
+		spoil func(*fakes.Cluster, memkube.Admin)
 		says  string
 	}{
-		"an image that cannot be had": {func(w *fakes.Cluster, _ fakes.Kubernetes) {
+		"an image that cannot be had": {func(w *fakes.Cluster, _ memkube.Admin) {
 			images, _ := services.NexusImages(t.Context(), w.Kube())
 			w.RefuseImage(images[0])
 		}, "ncn-w00"},
-		"a Postgres without a leader": {func(_ *fakes.Cluster, k fakes.Kubernetes) {
+		"a Postgres without a leader": {func(_ *fakes.Cluster, k memkube.Admin) {
 			for _, p := range k.Pods() {
 				if p.Labels["application"] == "spilo" {
 					k.ChangePod(p.Ref(), func(p *kube.Pod) {
@@ -423,12 +424,12 @@ func TestRebuildWaitsForServices(t *testing.T) {
 				}
 			}
 		}, "leader"},
-		"a configuration that failed": {func(w *fakes.Cluster, _ fakes.Kubernetes) {
+		"a configuration that failed": {func(w *fakes.Cluster, _ memkube.Admin) {
 			w.SetComponent(w.Machine("ncn-w001").XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
 		}, "3"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 				tt.spoil(w, k)
 				p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 				require.NoError(t, err)
@@ -444,7 +445,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 
 // A node that an earlier rebuild left removed from Kubernetes is rebuilt, and joins.
 func TestRebuildOfARemovedNode(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		k.StopKubelet("ncn-w001")
 		k.RemoveNode("ncn-w001")
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -190,7 +191,7 @@ func TestEmptyWorkerWithoutACordonMayNotGoDown(t *testing.T) {
 func TestBudgetProtectsPodsThatTolerateTheCordon(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		run, boot := stopVerbAfter(t, "drain", ncn.Reboot, s.Host(node)), w.Machine(node).BootID()
-		w.Kubernetes().AddWorkload(fakes.Workload{
+		w.Kubernetes().AddWorkload(memkube.Workload{
 			Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node, node}, ToleratesCordon: true,
 		})
 		w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: "web"}, Selector: &kube.Selector{}, MinAvailable: "1"})
@@ -201,7 +202,7 @@ func TestBudgetProtectsPodsThatTolerateTheCordon(t *testing.T) {
 
 func TestOverlappingBudgetsAreRefusedAtPlanning(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		w.Kubernetes().AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node}})
+		w.Kubernetes().AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "shop", Name: "web", Replicas: 2, On: []string{node}})
 		for _, name := range []string{"a", "b"} {
 			w.Kubernetes().AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "shop", Name: name}, Selector: &kube.Selector{}, MinAvailable: "1"})
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -105,7 +106,7 @@ func TestJobRefused(t *testing.T) {
 }
 
 func TestVerbIsRefusedWhileAJobClaimsItsHost(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site, ctx := siteWithAliases(w), t.Context()
 		id, err := newJobService(site).Submit(ctx, ncn.Spec{Op: ncn.OpReboot, Hosts: []string{"ncn-w001"}})
 		require.NoError(t, err)
@@ -127,7 +128,7 @@ func TestVerbIsRefusedWhileAJobClaimsItsHost(t *testing.T) {
 }
 
 func TestNextWaveWaitsUntilFinishedNodesAreBack(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site := w.Site()
 		site.HealthCommand = "nvidia-smi"
 		var isBroken atomic.Bool
@@ -155,7 +156,7 @@ func TestNextWaveWaitsUntilFinishedNodesAreBack(t *testing.T) {
 }
 
 func TestOtherDisksThanTheConfirmedOnesAreRefused(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		spec := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{"ncn-w001", "ncn-w002"}, Role: ncn.Worker}
 		forecast, err := w.Site().Preflight(t.Context(), spec)
 		require.NoError(t, err)

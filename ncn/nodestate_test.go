@@ -7,6 +7,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -19,7 +20,7 @@ func repairsOf(t *testing.T, site *ncn.Site, host string) []ncn.Problem {
 }
 
 func TestNodeStatesOfAHealthyCluster(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		w.Fail(fakes.PowerState.On("ncn-w002"), lifecycle.Unavailable)
 		states, err := w.Site().NodeStates(t.Context())
 		require.NoError(t, err)
@@ -47,7 +48,7 @@ func TestNodeStatesNameTheRepairs(t *testing.T) {
 		{"ncn-s001", "wipe"}, {"ncn-s001", "boot"}, {"ncn-s001", "restore"},
 	} {
 		t.Run(c.host+" "+c.step, func(t *testing.T) {
-			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+			runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 				site, role := w.Site(), roleByName(c.host)
 				keys, _ := w.Machine(c.host).ReadFile("/root/.ssh/authorized_keys")
 				_, err := cancelVerbAfter(t, w, c.step, ncn.OpRebuild, site.Host(c.host), role)

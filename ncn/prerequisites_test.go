@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/kube"
@@ -265,7 +266,7 @@ func TestFailedPrechecksKeepAWorkerInService(t *testing.T) {
 }
 
 func TestWorkerIsNotErasedWithoutTheServicesOfItsBoot(t *testing.T) {
-	for service, workload := range map[string]fakes.Workload{
+	for service, workload := range map[string]memkube.Workload{
 		"nexus":           {Namespace: "nexus", Labels: map[string]string{"app": "nexus"}},
 		"cms-ipxe":        {Namespace: "services", Labels: map[string]string{"app.kubernetes.io/instance": "cms-ipxe"}},
 		"cray-cfs-api-db": {Namespace: "services", Labels: map[string]string{"app.kubernetes.io/name": "cray-cfs-api-db"}},

@@ -14,13 +14,14 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 func TestPlanNeverExecutes(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		planned := 0
 		for _, op := range ncn.Ops() {
 			for _, host := range []string{"ncn-w002", "ncn-m002", "ncn-s002"} {
@@ -76,7 +77,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 		}
 	}
 
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site, ctx := w.Site(), t.Context()
 		worker, run := site.Host("ncn-w001"), ncn.RunWith(lifecycle.WithActor("ops"))
 		reboot := ncn.Spec{Op: ncn.OpReboot, Hosts: []string{worker.Name}}
@@ -108,7 +109,7 @@ func TestOptionsAreAppliedOrRefused(t *testing.T) {
 
 // A verb and a job of the same request give their runs the same arguments.
 func TestWrappedVerbKeepsItsOptions(t *testing.T) {
-	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ fakes.Kubernetes) {
+	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, _ memkube.Admin) {
 		site, data := w.Site(), map[string]any{"version": json.Number("1.10"), "mtu": 1376}
 		p, err := site.Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, newImages[0], ncn.GlobalData(data))
 		require.NoError(t, err)

@@ -13,17 +13,17 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 var (
-	nodes   = fakes.KubeResource{Version: "v1", Resource: "nodes", Kind: "Node"}
-	pods    = fakes.KubeResource{Version: "v1", Resource: "pods", Kind: "Pod", Namespaced: true}
-	events  = fakes.KubeResource{Version: "v1", Resource: "events", Kind: "Event", Namespaced: true}
-	spaces  = fakes.KubeResource{Version: "v1", Resource: "namespaces", Kind: "Namespace"}
-	budgets = fakes.KubeResource{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Kind: "PodDisruptionBudget", Namespaced: true}
+	nodes   = memkube.APIResource{Version: "v1", Resource: "nodes", Kind: "Node"}
+	pods    = memkube.APIResource{Version: "v1", Resource: "pods", Kind: "Pod", Namespaced: true}
+	events  = memkube.APIResource{Version: "v1", Resource: "events", Kind: "Event", Namespaced: true}
+	spaces  = memkube.APIResource{Version: "v1", Resource: "namespaces", Kind: "Namespace"}
+	budgets = memkube.APIResource{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Kind: "PodDisruptionBudget", Namespaced: true}
 	born    = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 )
 
@@ -75,7 +75,7 @@ func TestRequests(t *testing.T) {
 	}
 }
 
-func newTestPod(change func(*kube.Pod)) fakes.KubeObject {
+func newTestPod(change func(*kube.Pod)) memkube.AnyObject {
 	p := kube.Pod{
 		Meta: kube.Meta{
 			Namespace: "services", Name: "web-0", UID: "u-1", Version: "7", Created: born, Labels: map[string]string{"app": "web", "tier": "front"},
@@ -88,10 +88,10 @@ func newTestPod(change func(*kube.Pod)) fakes.KubeObject {
 	if change != nil {
 		change(&p)
 	}
-	return fakes.KubeObject{Version: "v1", Resource: "pods", Pod: &p}
+	return memkube.AnyObject{Version: "v1", Resource: "pods", Pod: &p}
 }
 
-func newTestNode(change func(*kube.Node)) fakes.KubeObject {
+func newTestNode(change func(*kube.Node)) memkube.AnyObject {
 	n := kube.Node{
 		Meta: kube.Meta{
 			Name: "ncn-w001", UID: "n-1", Version: "5", Created: born,
@@ -104,14 +104,14 @@ func newTestNode(change func(*kube.Node)) fakes.KubeObject {
 	if change != nil {
 		change(&n)
 	}
-	return fakes.KubeObject{Version: "v1", Resource: "nodes", Node: &n}
+	return memkube.AnyObject{Version: "v1", Resource: "nodes", Node: &n}
 }
 
 func TestSelectors(t *testing.T) {
 	for _, c := range []struct {
-		kind           fakes.KubeResource
+		kind           memkube.APIResource
 		labels, fields string
-		object         fakes.KubeObject
+		object         memkube.AnyObject
 		want           bool
 	}{
 		{pods, "", "", newTestPod(nil), true},
@@ -128,7 +128,7 @@ func TestSelectors(t *testing.T) {
 		{nodes, "", "spec.unschedulable=false", newTestNode(nil), true},
 		{nodes, "", "spec.unschedulable=true", newTestNode(func(n *kube.Node) { n.Unschedulable = true }), true},
 		{nodes, "kubernetes.io/hostname", "metadata.name=ncn-w001", newTestNode(nil), true},
-		{events, "", "involvedObject.name=web-0,involvedObject.uid=u-1", fakes.KubeObject{Resource: "events", Object: &kube.Object{}}, false},
+		{events, "", "involvedObject.name=web-0,involvedObject.uid=u-1", memkube.AnyObject{Resource: "events", Object: &kube.Object{}}, false},
 	} {
 		t.Run(c.kind.Resource+" "+c.labels+" "+c.fields, func(t *testing.T) {
 			got, err := fakekube.MatchesSelectors(c.kind, c.labels, c.fields, c.object)
@@ -216,7 +216,7 @@ func TestObjects(t *testing.T) {
 	require.Equal(t, corev1.ConditionTrue, n.Status.Conditions[0].Status)
 
 	var b policyv1.PodDisruptionBudget
-	encodeAndDecode(t, fakes.KubeObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Budget: &kube.Budget{
+	encodeAndDecode(t, memkube.AnyObject{Group: "policy", Version: "v1", Resource: "poddisruptionbudgets", Budget: &kube.Budget{
 		Meta: kube.Meta{Namespace: "services", Name: "web"}, MinAvailable: "50%", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3, AlwaysEvictUnhealthy: true,
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}, MatchExpressions: []kube.Requirement{{Key: "tier", Operator: "Exists"}}},
 	}}, &b)
@@ -227,7 +227,7 @@ func TestObjects(t *testing.T) {
 	require.EqualValues(t, "Exists", b.Spec.Selector.MatchExpressions[0].Operator)
 
 	var c corev1.ConfigMap
-	encodeAndDecode(t, fakes.KubeObject{Version: "v1", Resource: "configmaps", Object: &kube.Object{
+	encodeAndDecode(t, memkube.AnyObject{Version: "v1", Resource: "configmaps", Object: &kube.Object{
 		Meta: kube.Meta{Namespace: "services", Name: "cray", Version: "9", Labels: map[string]string{"fresh": "yes"}},
 		JSON: json.RawMessage(`{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"old","labels":{"stale":"yes"},"generation":3},"data":{"a":"1"}}`),
 	}}, &c)
@@ -238,7 +238,7 @@ func TestObjects(t *testing.T) {
 	require.Equal(t, "1", c.Data["a"])
 }
 
-func encodeAndDecode(t *testing.T, o fakes.KubeObject, into any) {
+func encodeAndDecode(t *testing.T, o memkube.AnyObject, into any) {
 	t.Helper()
 	b, err := fakekube.EncodeObject(o)
 	require.NoError(t, err)

@@ -13,12 +13,12 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 // apiVersion is the apiVersion of a kind of object: "v1", "policy/v1".
-func apiVersion(kind fakes.KubeResource) string {
+func apiVersion(kind memkube.APIResource) string {
 	if kind.Group == "" {
 		return kind.Version
 	}

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -76,7 +76,7 @@ func (h *Handler) explainConflict(q *request, uid string, err error) error {
 }
 
 // checkPreconditions returns the object, or an error if it does not meet the preconditions of a deletion.
-func (h *Handler) checkPreconditions(q *request, uid, version string) (fakes.KubeObject, error) {
+func (h *Handler) checkPreconditions(q *request, uid, version string) (memkube.AnyObject, error) {
 	object, err := h.getObject(q)
 	if err != nil {
 		return object, err

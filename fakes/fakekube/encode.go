@@ -9,7 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -33,7 +33,7 @@ func newCodec(limit int) *codec {
 }
 
 // encodeObject returns the object as JSON. Callers must not change the result.
-func (c *codec) encodeObject(o fakes.KubeObject) ([]byte, error) {
+func (c *codec) encodeObject(o memkube.AnyObject) ([]byte, error) {
 	meta := o.Meta()
 	id := cacheKey{o.Group + "/" + o.Resource, meta.UID, meta.Version}
 	cacheable := meta.UID != "" && meta.Version != ""
@@ -54,7 +54,7 @@ func (c *codec) encodeObject(o fakes.KubeObject) ([]byte, error) {
 }
 
 // encodeObjects returns the objects as JSON.
-func (c *codec) encodeObjects(list []fakes.KubeObject) ([][]byte, error) {
+func (c *codec) encodeObjects(list []memkube.AnyObject) ([][]byte, error) {
 	all := make([][]byte, 0, len(list))
 	for _, o := range list {
 		b, err := c.encodeObject(o)
@@ -95,7 +95,7 @@ func (c *codec) putCachedLocked(id cacheKey, b []byte) {
 }
 
 // withResourceVersion returns the object with another version, for events of deletions.
-func withResourceVersion(o fakes.KubeObject, version int64) fakes.KubeObject {
+func withResourceVersion(o memkube.AnyObject, version int64) memkube.AnyObject {
 	v := strconv.FormatInt(version, 10)
 	switch {
 	case o.Node != nil:
@@ -115,7 +115,7 @@ func withResourceVersion(o fakes.KubeObject, version int64) fakes.KubeObject {
 }
 
 // toAPIObject returns the object in the form of the API: a typed object, or JSON.
-func toAPIObject(o fakes.KubeObject) (any, error) {
+func toAPIObject(o memkube.AnyObject) (any, error) {
 	switch {
 	case o.Node != nil:
 		return toNode(*o.Node), nil

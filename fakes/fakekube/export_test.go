@@ -8,12 +8,12 @@ import (
 	policyv1 "k8s.io/api/policy/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 // ParseRequestPath returns the verb, namespace, resource, name and subresource of a request.
-func ParseRequestPath(method, uri string, served ...fakes.KubeResource) (verb, namespace, resource, name, subresource string, ok bool) {
+func ParseRequestPath(method, uri string, served ...memkube.APIResource) (verb, namespace, resource, name, subresource string, ok bool) {
 	u, err := url.ParseRequestURI(uri)
 	if err != nil {
 		return "", "", "", "", "", false
@@ -24,7 +24,7 @@ func ParseRequestPath(method, uri string, served ...fakes.KubeResource) (verb, n
 }
 
 // MatchesSelectors reports whether the selectors match the object.
-func MatchesSelectors(kind fakes.KubeResource, labels, fields string, o fakes.KubeObject) (bool, error) {
+func MatchesSelectors(kind memkube.APIResource, labels, fields string, o memkube.AnyObject) (bool, error) {
 	s, err := parseSelection(kind, url.Values{"labelSelector": {labels}, "fieldSelector": {fields}})
 	if err != nil {
 		return false, err
@@ -50,10 +50,10 @@ func NewContinueToken(version int64, namespace, name string) string {
 }
 
 // EncodeObject returns the object as it is served.
-func EncodeObject(o fakes.KubeObject) ([]byte, error) { return newCodec(1 << 20).encodeObject(o) }
+func EncodeObject(o memkube.AnyObject) ([]byte, error) { return newCodec(1 << 20).encodeObject(o) }
 
 // CachedBytesAfter returns the cache size of a codec with that limit after encoding n versions of an object.
-func CachedBytesAfter(limit, n int, o fakes.KubeObject) (bytes int, err error) {
+func CachedBytesAfter(limit, n int, o memkube.AnyObject) (bytes int, err error) {
 	c := newCodec(limit)
 	for i := range n {
 		if _, err := c.encodeObject(withResourceVersion(o, int64(i+1))); err != nil {

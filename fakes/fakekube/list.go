@@ -13,7 +13,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 )
 
 // handleList answers a request for all objects of a kind, or for a chunk of them (Kubernetes API concepts, "Retrieving large
@@ -55,7 +55,7 @@ func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 
 // listChunk is the answer to one request for a list.
 type listChunk struct {
-	objects []fakes.KubeObject
+	objects []memkube.AnyObject
 	meta    metav1.ListMeta
 }
 
@@ -87,7 +87,7 @@ func (h *Handler) readChunk(q *request, s selection, limit int) (listChunk, erro
 }
 
 // startList reads a list from the beginning, and checks the requested version.
-func (h *Handler) startList(q *request, s selection) ([]fakes.KubeObject, int64, error) {
+func (h *Handler) startList(q *request, s selection) ([]memkube.AnyObject, int64, error) {
 	objects, version, err := h.listMatching(q, s)
 	if err != nil {
 		return nil, 0, err
@@ -105,17 +105,17 @@ func (h *Handler) startList(q *request, s selection) ([]fakes.KubeObject, int64,
 	return objects, version, nil
 }
 
-func (h *Handler) listMatching(q *request, s selection) ([]fakes.KubeObject, int64, error) {
+func (h *Handler) listMatching(q *request, s selection) ([]memkube.AnyObject, int64, error) {
 	objects, version, err := h.readObjects(q, s)
 	if err != nil {
 		return nil, 0, err
 	}
-	return slices.DeleteFunc(objects, func(o fakes.KubeObject) bool { return !s.matchesObject(&o) }), version, nil
+	return slices.DeleteFunc(objects, func(o memkube.AnyObject) bool { return !s.matchesObject(&o) }), version, nil
 }
 
 // continueList returns the list that a client has read in part. If the list is no longer stored, the error is 410, with a token to
 // read the rest of the current list.
-func (h *Handler) continueList(q *request, s selection) ([]fakes.KubeObject, int64, error) {
+func (h *Handler) continueList(q *request, s selection) ([]memkube.AnyObject, int64, error) {
 	at, err := parseContinueToken(q.query.Get("continue"))
 	if err != nil {
 		return nil, 0, err
@@ -164,10 +164,10 @@ func parseIntParam(q *request, name string) (int, error) {
 // sortKey is the sort key of an object in a list.
 type sortKey struct{ Namespace, Name string }
 
-func sortKeyOf(o fakes.KubeObject) sortKey { m := o.Meta(); return sortKey{m.Namespace, m.Name} }
+func sortKeyOf(o memkube.AnyObject) sortKey { m := o.Meta(); return sortKey{m.Namespace, m.Name} }
 
 // objectsAfter returns the objects that follow key.
-func objectsAfter(objects []fakes.KubeObject, at sortKey) []fakes.KubeObject {
+func objectsAfter(objects []memkube.AnyObject, at sortKey) []memkube.AnyObject {
 	for i, o := range objects {
 		if k := sortKeyOf(o); k.Namespace > at.Namespace || k.Namespace == at.Namespace && k.Name > at.Name {
 			return objects[i:]
@@ -207,7 +207,7 @@ func parseContinueToken(token string) (continueToken, error) {
 
 // listKey identifies a list that a client reads in chunks.
 type listKey struct {
-	query   fakes.KubeQuery
+	query   memkube.Query
 	where   string
 	version int64
 }
@@ -216,16 +216,16 @@ type listKey struct {
 type listCache struct {
 	mu    sync.Mutex
 	order []listKey
-	lists map[listKey][]fakes.KubeObject
+	lists map[listKey][]memkube.AnyObject
 }
 
 const maxCachedLists = 8
 
-func (p *listCache) storeList(name listKey, list []fakes.KubeObject) {
+func (p *listCache) storeList(name listKey, list []memkube.AnyObject) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.lists == nil {
-		p.lists = map[listKey][]fakes.KubeObject{}
+		p.lists = map[listKey][]memkube.AnyObject{}
 	}
 	if _, kept := p.lists[name]; kept {
 		return
@@ -238,7 +238,7 @@ func (p *listCache) storeList(name listKey, list []fakes.KubeObject) {
 	p.lists[name] = list
 }
 
-func (p *listCache) loadList(name listKey) ([]fakes.KubeObject, bool) {
+func (p *listCache) loadList(name listKey) ([]memkube.AnyObject, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	list, ok := p.lists[name]

@@ -17,7 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/strategicpatch"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -88,7 +88,7 @@ func (h *Handler) writeNode(w http.ResponseWriter, n kube.Node, stored bool) err
 		respondJSON(w, http.StatusOK, toNode(n))
 		return nil
 	}
-	b, err := h.codec.encodeObject(fakes.KubeObject{Version: "v1", Resource: "nodes", Node: &n})
+	b, err := h.codec.encodeObject(memkube.AnyObject{Version: "v1", Resource: "nodes", Node: &n})
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 )
 
 // request is a parsed request.
@@ -21,7 +21,7 @@ type request struct {
 	reported bool
 
 	verb        string
-	kind        fakes.KubeResource
+	kind        memkube.APIResource
 	namespace   string
 	name        string
 	subresource string
@@ -46,7 +46,7 @@ func (q *request) qualifiedResource() string {
 func (q *request) isDryRun() bool { return slices.Contains(q.query["dryRun"], "All") }
 
 // parsePath parses the path, and returns false if it is not the path of a resource (Kubernetes API concepts, "Resource URIs").
-func (q *request) parsePath(served []fakes.KubeResource) bool {
+func (q *request) parsePath(served []memkube.APIResource) bool {
 	group, version, rest, ok := splitGroup(q.http.URL.Path)
 	if !ok || len(rest) == 0 {
 		return false
@@ -61,7 +61,7 @@ func (q *request) parsePath(served []fakes.KubeResource) bool {
 	if len(rest) > 3 {
 		return false
 	}
-	at := slices.IndexFunc(served, func(r fakes.KubeResource) bool {
+	at := slices.IndexFunc(served, func(r memkube.APIResource) bool {
 		return r.Group == group && r.Version == version && r.Resource == rest[0]
 	})
 	if at < 0 {

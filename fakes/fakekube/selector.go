@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 )
 
 // selection has the label and field selectors of a list or a watch.
@@ -20,7 +20,7 @@ type selection struct {
 
 // selectableFields returns the selectable fields of a resource, besides metadata.name and metadata.namespace (Kubernetes concepts,
 // "Field Selectors").
-func selectableFields(kind fakes.KubeResource) []string {
+func selectableFields(kind memkube.APIResource) []string {
 	switch kind.Resource {
 	case "nodes":
 		return []string{"spec.unschedulable"}
@@ -36,7 +36,7 @@ func selectableFields(kind fakes.KubeResource) []string {
 }
 
 // parseSelection reads labelSelector and fieldSelector.
-func parseSelection(kind fakes.KubeResource, query url.Values) (selection, error) {
+func parseSelection(kind memkube.APIResource, query url.Values) (selection, error) {
 	byLabel, err := labels.Parse(query.Get("labelSelector"))
 	if err != nil {
 		return selection{}, badRequest(fmt.Sprintf("unable to parse requirement: %v", err))
@@ -65,7 +65,7 @@ func (s selection) requiredFieldValue(field string) string {
 func (s selection) matchesAll() bool { return s.labels.Empty() && s.fields.Empty() }
 
 // matchesObject reports whether the object is selected.
-func (s selection) matchesObject(o *fakes.KubeObject) bool {
+func (s selection) matchesObject(o *memkube.AnyObject) bool {
 	if o == nil {
 		return false
 	}
@@ -76,7 +76,7 @@ func (s selection) matchesObject(o *fakes.KubeObject) bool {
 }
 
 // objectFields gives selectors access to the fields of an object.
-type objectFields struct{ o *fakes.KubeObject }
+type objectFields struct{ o *memkube.AnyObject }
 
 // Has implements [fields.Fields].
 func (objectFields) Has(string) bool { return true }

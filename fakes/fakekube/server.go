@@ -16,6 +16,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 )
 
 // Config configures a [Handler]. Only Cluster is required.
@@ -54,7 +55,7 @@ type Event struct {
 // Handler serves the API of one cluster. A Handler is safe for concurrent use.
 type Handler struct {
 	cfg   Config
-	store fakes.KubeStore
+	store memkube.Store
 	codec *codec
 	pages listCache
 	ctx   context.Context // parent context of all watches

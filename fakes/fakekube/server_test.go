@@ -34,6 +34,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -44,8 +45,8 @@ func newTestCluster(t *testing.T) *fakes.Cluster {
 	t.Helper()
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	k := w.Kubernetes()
-	k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 4, Grace: time.Second, StopTime: time.Millisecond})
-	k.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3, Grace: time.Second, StopTime: time.Millisecond,
+	k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 4, Grace: time.Second, StopTime: time.Millisecond})
+	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 3, Grace: time.Second, StopTime: time.Millisecond,
 		On: []string{"ncn-w001", "ncn-w002", "ncn-w003"}})
 	return w
 }

@@ -12,13 +12,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
 // buildTable returns objects as a Table, like the API server for kubectl get (Kubernetes API concepts, "Receiving resources as
 // Tables").
-func (c *codec) buildTable(q *request, list []fakes.KubeObject, head bool) (*metav1.Table, error) {
+func (c *codec) buildTable(q *request, list []memkube.AnyObject, head bool) (*metav1.Table, error) {
 	table := &metav1.Table{TypeMeta: metav1.TypeMeta{Kind: "Table", APIVersion: "meta.k8s.io/v1"}, Rows: []metav1.TableRow{}}
 	if head {
 		table.ColumnDefinitions = tableColumns(q.kind)
@@ -42,8 +42,8 @@ func (c *codec) buildTable(q *request, list []fakes.KubeObject, head bool) (*met
 }
 
 // encodeTableRow renders one object of a watch.
-func (c *codec) encodeTableRow(q *request, o fakes.KubeObject, head bool) ([]byte, error) {
-	table, err := c.buildTable(q, []fakes.KubeObject{o}, head)
+func (c *codec) encodeTableRow(q *request, o memkube.AnyObject, head bool) ([]byte, error) {
+	table, err := c.buildTable(q, []memkube.AnyObject{o}, head)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func (c *codec) encodeTableRow(q *request, o fakes.KubeObject, head bool) ([]byt
 	return marshalJSON(table)
 }
 
-func metadataOnly(o fakes.KubeObject) (runtime.RawExtension, error) {
+func metadataOnly(o memkube.AnyObject) (runtime.RawExtension, error) {
 	raw, err := marshalJSON(metav1.PartialObjectMetadata{
 		TypeMeta:   metav1.TypeMeta{Kind: "PartialObjectMetadata", APIVersion: "meta.k8s.io/v1"},
 		ObjectMeta: toMeta(o.Meta(), 0),
@@ -60,7 +60,7 @@ func metadataOnly(o fakes.KubeObject) (runtime.RawExtension, error) {
 }
 
 // tableColumns returns the columns of a kind, with the API server's names. Names with an asterisk are for -o wide.
-func tableColumns(kind fakes.KubeResource) []metav1.TableColumnDefinition {
+func tableColumns(kind memkube.APIResource) []metav1.TableColumnDefinition {
 	names := []string{"Name", "Age"}
 	switch kind.Resource {
 	case "nodes":
@@ -88,7 +88,7 @@ func tableColumns(kind fakes.KubeResource) []metav1.TableColumnDefinition {
 	return definitions
 }
 
-func tableCells(o fakes.KubeObject) []any {
+func tableCells(o memkube.AnyObject) []any {
 	m := o.Meta()
 	switch {
 	case o.Node != nil:

@@ -30,6 +30,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/kube/kubeclient"
 )
@@ -110,9 +111,9 @@ func newServiceCluster(t *testing.T) (*fakes.Cluster, kubectl) {
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	k := w.Kubernetes()
 	on := []string{"ncn-w001", "ncn-w002"}
-	k.AddWorkload(fakes.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 2, On: on, EmptyDirs: []string{"cache"}, StopTime: time.Millisecond})
-	k.AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 2, On: on, StopTime: time.Millisecond})
-	k.AddWorkload(fakes.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "agent"})
+	k.AddWorkload(memkube.Workload{Kind: "Deployment", Namespace: "services", Name: "web", Replicas: 2, On: on, EmptyDirs: []string{"cache"}, StopTime: time.Millisecond})
+	k.AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 2, On: on, StopTime: time.Millisecond})
+	k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "agent"})
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Namespace: "services", Name: "web"}, MaxUnavailable: "1",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
 	config, _ := serveKube(t, fakekube.Config{Cluster: w})
@@ -262,9 +263,9 @@ func addRandomPods(w *fakes.Cluster, node string, seed uint64) (emptyDir bool) {
 		}
 		return nil
 	}
-	k.AddWorkload(fakes.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "agent", EmptyDirs: dirs()})
+	k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "kube-system", Name: "agent", EmptyDirs: dirs()})
 	for i := range 1 + r.IntN(4) {
-		set := fakes.Workload{
+		set := memkube.Workload{
 			Kind: []string{"Deployment", "StatefulSet"}[r.IntN(2)], Namespace: "services", Name: fmt.Sprintf("set-%d", i), Replicas: 1 + r.IntN(3),
 			EmptyDirs: dirs(), On: []string{node, "ncn-w002"}, Grace: time.Second, StopTime: time.Duration(r.IntN(300)) * time.Millisecond,
 		}
@@ -375,7 +376,7 @@ func TestClassifiesPodsLikeKubectl(t *testing.T) {
 	const node = "ncn-w001"
 	w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	k := w.Kubernetes()
-	k.AddWorkload(fakes.Workload{Kind: "DaemonSet", Namespace: "default", Name: "agent"})
+	k.AddWorkload(memkube.Workload{Kind: "DaemonSet", Namespace: "default", Name: "agent"})
 	owner := func(api, kind string, controls bool) []kube.Owner {
 		return []kube.Owner{{APIVersion: api, Kind: kind, Name: "agent", UID: "u", Controller: controls}}
 	}

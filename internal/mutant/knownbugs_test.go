@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/mutant"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -197,7 +198,7 @@ var knownBugs = []knownBug{
 
 // addSingleReplicaPod adds a StatefulSet of one pod, on the node, and returns the pod.
 func addSingleReplicaPod(w *fakes.Cluster) kube.Pod {
-	w.Kubernetes().AddWorkload(fakes.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 1, On: []string{node}})
+	w.Kubernetes().AddWorkload(memkube.Workload{Kind: "StatefulSet", Namespace: "services", Name: "db", Replicas: 1, On: []string{node}})
 	for _, p := range w.Kubernetes().Pods() {
 		if p.Name == "db-0" {
 			return p

@@ -21,6 +21,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakekube"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
@@ -32,8 +33,8 @@ var testPodsPolicy = kube.WithPolicy(kube.Policy{
 })
 
 // newWorkload returns a workload whose first pods are on the given nodes.
-func newWorkload(name string, replicas int, on ...string) fakes.Workload {
-	return fakes.Workload{Kind: "Deployment", Namespace: "default", Name: name, Replicas: replicas, StopTime: shortInterval, On: on}
+func newWorkload(name string, replicas int, on ...string) memkube.Workload {
+	return memkube.Workload{Kind: "Deployment", Namespace: "default", Name: name, Replicas: replicas, StopTime: shortInterval, On: on}
 }
 
 func repeatString(s string, n int) []string {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/kube"
 	"github.com/ncnkit/lifecycle/ncn/services"
 )
@@ -69,8 +70,8 @@ func TestPostgresLeaderStays(t *testing.T) {
 }
 
 func TestIgnoreFaultsOfAcceptsOnlyThatNode(t *testing.T) {
-	stop := func(k fakes.Kubernetes, node string) { k.StopKubelet(node) }
-	unschedule := func(k fakes.Kubernetes, node string) {
+	stop := func(k memkube.Admin, node string) { k.StopKubelet(node) }
+	unschedule := func(k memkube.Admin, node string) {
 		for _, name := range []string{"ncn-w001", "ncn-w002", "ncn-w003"} { // in place of anti-affinity
 			k.Cordon(name, "alice")
 		}
@@ -81,7 +82,7 @@ func TestIgnoreFaultsOfAcceptsOnlyThatNode(t *testing.T) {
 		}
 	}
 	for name, tt := range map[string]struct {
-		spoil func(fakes.Kubernetes, string)
+		spoil func(memkube.Admin, string)
 		wait  time.Duration
 	}{
 		"the recorded leader is not ready": {stop, 45 * time.Second},

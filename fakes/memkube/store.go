@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"context"
@@ -9,26 +9,12 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Operations on the Kubernetes API. Call.Host is the node, if any. Call.Name is namespace/pod, or the resource of a read.
-const (
-	KubeRead  Op = "kube.read"
-	KubeWatch Op = "kube.watch"
-
-	KubeEvict      Op = "kube.evict"
-	KubeDeletePod  Op = "kube.delete-pod"
-	KubePatchNode  Op = "kube.patch-node"
-	KubeDeleteNode Op = "kube.delete-node"
-
-	// Call.Name is the resource, and Call.Detail is namespace/name.
-	KubeCreateObject Op = "kube.create-object"
-	KubeDeleteObject Op = "kube.delete-object"
-)
-
-// KubeObject is one object of the Kubernetes API. Exactly one of the pointers is set.
-type KubeObject struct {
+// AnyObject is one object of the Kubernetes API. Exactly one of the pointers is set.
+type AnyObject struct {
 	Group, Version, Resource string // "", "v1", "pods"
 	Node                     *kube.Node
 	Pod                      *kube.Pod
@@ -37,7 +23,7 @@ type KubeObject struct {
 }
 
 // Meta returns the object's metadata.
-func (o KubeObject) Meta() kube.Meta {
+func (o AnyObject) Meta() kube.Meta {
 	switch {
 	case o.Node != nil:
 		return o.Node.Meta
@@ -49,37 +35,34 @@ func (o KubeObject) Meta() kube.Meta {
 	return o.Object.Meta
 }
 
-// KubeQuery selects objects. Empty fields match everything, but Resource is required.
-type KubeQuery struct {
+// Query selects objects. Empty fields match everything, but Resource is required.
+type Query struct {
 	Group, Resource, Namespace, Name string
 	Node                             string // of pods
 }
 
 // matchesNode reports whether a record matches q.Node.
-func (q KubeQuery) matchesNode(r *kubeRecord) bool {
+func (q Query) matchesNode(r *record) bool {
 	return q.Node == "" || r != nil && r.Pod != nil && r.Pod.Node == q.Node
 }
 
-// KubeStore is the store of the cluster's API server, for HTTP servers. Callers may change returned objects, but not the maps
-// and slices in them. A KubeStore is safe for concurrent use.
-type KubeStore struct{ c *Cluster }
-
-// KubeStore returns the objects of the Kubernetes API.
-func (c *Cluster) KubeStore() KubeStore { return KubeStore{c} }
+// Store is the store of the cluster's API server, for HTTP servers. Callers may change returned objects, but not the maps
+// and slices in them. A Store is safe for concurrent use.
+type Store struct{ k *Cluster }
 
 // Resources returns the resources in the store.
-func (s KubeStore) Resources() []KubeResource {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	all := make([]KubeResource, 0, len(s.c.kube.tables))
-	for _, t := range s.c.kube.tables {
-		all = append(all, t.KubeResource)
+func (s Store) Resources() []APIResource {
+	s.k.env.Lock()
+	defer s.k.env.Unlock()
+	all := make([]APIResource, 0, len(s.k.tables))
+	for _, t := range s.k.tables {
+		all = append(all, t.APIResource)
 	}
 	return all
 }
 
-// KubeResource is a resource in the store.
-type KubeResource struct {
+// APIResource is a resource in the store.
+type APIResource struct {
 	Group, Version, Resource, Kind string
 	Namespaced                     bool
 	Short                          []string // "po"
@@ -87,15 +70,15 @@ type KubeResource struct {
 
 // List returns the objects that match q, sorted by namespace and name, and the version of the store. host is the node for
 // faults and records, and may be empty. An unknown resource is NotFound.
-func (s KubeStore) List(ctx context.Context, q KubeQuery, host string) (objects []KubeObject, version int64, err error) {
-	version, err = s.forEachObject(ctx, q, host, func(k *kubeState, r *kubeRecord) { objects = append(objects, k.copyObject(r)) })
+func (s Store) List(ctx context.Context, q Query, host string) (objects []AnyObject, version int64, err error) {
+	version, err = s.forEachObject(ctx, q, host, func(k *Cluster, r *record) { objects = append(objects, k.copyObject(r)) })
 	return objects, version, err
 }
 
 // forEachObject calls each for every object that matches q, with the lock held.
-func (s KubeStore) forEachObject(ctx context.Context, q KubeQuery, host string, each func(*kubeState, *kubeRecord)) (version int64, err error) {
-	k := s.c.kube
-	err = s.c.runCall(ctx, Call{Op: KubeRead, Host: host, Name: q.Resource, Detail: q.Name}, func(call *Call) error {
+func (s Store) forEachObject(ctx context.Context, q Query, host string, each func(*Cluster, *record)) (version int64, err error) {
+	k := s.k
+	err = s.k.env.RunCall(ctx, simenv.Call{Op: OpRead, Host: host, Name: q.Resource, Detail: q.Name}, func(call *simenv.Call) error {
 		if err := k.checkReachable(host); err != nil {
 			return err
 		}
@@ -103,8 +86,8 @@ func (s KubeStore) forEachObject(ctx context.Context, q KubeQuery, host string, 
 		if t == nil {
 			return unknownResourceError(q)
 		}
-		var recs []*kubeRecord
-		recs, version = k.listRecords(t, q.Namespace, q.Name, call.fault.stale)
+		var recs []*record
+		recs, version = k.listRecords(t, q.Namespace, q.Name, call.Stale)
 		for _, r := range recs {
 			if q.matchesNode(r) {
 				each(k, r)
@@ -115,20 +98,20 @@ func (s KubeStore) forEachObject(ctx context.Context, q KubeQuery, host string, 
 	return version, err
 }
 
-func unknownResourceError(q KubeQuery) error {
+func unknownResourceError(q Query) error {
 	return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "the server could not find the requested resource (%s %s)", q.Group, q.Resource)
 }
 
 // UpdateNode applies change to the node, and returns the changed node, or the error of change. version must be the node's
 // current version, or "".
-func (s KubeStore) UpdateNode(ctx context.Context, name, version string, change func(*kube.Node) error) (kube.Node, error) {
+func (s Store) UpdateNode(ctx context.Context, name, version string, change func(*kube.Node) error) (kube.Node, error) {
 	return s.updateNode(ctx, name, version, "", change)
 }
 
-func (s KubeStore) updateNode(ctx context.Context, name, version, detail string, change func(*kube.Node) error) (kube.Node, error) {
+func (s Store) updateNode(ctx context.Context, name, version, detail string, change func(*kube.Node) error) (kube.Node, error) {
 	var node kube.Node
-	k := s.c.kube
-	err := s.c.runCall(ctx, Call{Op: KubePatchNode, Host: name, Name: "nodes", Writes: true, Detail: detail}, func(call *Call) error {
+	k := s.k
+	err := s.k.env.RunCall(ctx, simenv.Call{Op: OpPatchNode, Host: name, Name: "nodes", Writes: true, Detail: detail}, func(call *simenv.Call) error {
 		it, err := k.getNode(name)
 		if err != nil {
 			return err
@@ -147,7 +130,7 @@ func (s KubeStore) updateNode(ctx context.Context, name, version, detail string,
 		if reflect.DeepEqual(n, cloneNode(*old)) {
 			return nil
 		}
-		s.c.checkUncordon(call, old, &n)
+		k.checkUncordon(call, old, &n)
 		k.setNode(it, func(to *kube.Node) { *to = n })
 		node = *it.rec.Node
 		k.runControllers()
@@ -166,7 +149,7 @@ func cloneNode(n kube.Node) kube.Node {
 }
 
 // getNode returns a node, or an error if the API server is down.
-func (k *kubeState) getNode(name string) (*kubeItem, error) {
+func (k *Cluster) getNode(name string) (*item, error) {
 	if err := k.checkReachable(name); err != nil {
 		return nil, err
 	}
@@ -178,9 +161,9 @@ func (k *kubeState) getNode(name string) (*kubeItem, error) {
 }
 
 // DeleteNode deletes a node. uid must be the node's UID, or "".
-func (s KubeStore) DeleteNode(ctx context.Context, name, uid string) error {
-	k := s.c.kube
-	return s.c.runCall(ctx, Call{Op: KubeDeleteNode, Host: name, Name: "nodes", Writes: true}, func(*Call) error {
+func (s Store) DeleteNode(ctx context.Context, name, uid string) error {
+	k := s.k
+	return s.k.env.RunCall(ctx, simenv.Call{Op: OpDeleteNode, Host: name, Name: "nodes", Writes: true}, func(*simenv.Call) error {
 		it, err := k.getNode(name)
 		if err != nil {
 			return err
@@ -204,13 +187,13 @@ func checkUID(want, is, resource, name, host string) error {
 
 // Evict evicts a pod if its budgets allow that, like the API server. Otherwise, the error is a [kube.BlockedError] of kind
 // Precondition. With dryRun, nothing is changed.
-func (s KubeStore) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, dryRun bool) error {
-	k := s.c.kube
-	if err := s.c.waitEvictTime(ctx, dryRun); err != nil {
+func (s Store) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, dryRun bool) error {
+	k := s.k
+	if err := k.waitEvictTime(ctx, dryRun); err != nil {
 		return err
 	}
-	call := Call{Op: KubeEvict, Host: s.nodeOfPod(p), Name: p.String(), Writes: !dryRun}
-	return s.c.runCall(ctx, call, func(call *Call) error {
+	call := simenv.Call{Op: OpEvict, Host: s.nodeOfPod(p), Name: p.String(), Writes: !dryRun}
+	return s.k.env.RunCall(ctx, call, func(call *simenv.Call) error {
 		it, err := k.getPod(p, call.Host)
 		if err != nil {
 			return err
@@ -219,7 +202,7 @@ func (s KubeStore) Evict(ctx context.Context, p kube.PodRef, grace *time.Duratio
 			return &lifecycle.Error{Op: "fakes.Kube", Host: call.Host, Kind: lifecycle.Precondition, Err: &kube.BlockedError{Pod: p, Message: why}}
 		}
 		if !dryRun {
-			s.c.checkPodDeletion(call, it, grace)
+			k.checkPodDeletion(call, it, grace)
 			k.setPod(it, func(p *kube.Pod) {
 				p.Conditions = setCondition(p.Conditions, kube.Condition{
 					Type: "DisruptionTarget", Status: "True", Reason: "EvictionByEvictionAPI", Message: "Eviction API: evicting", Since: k.now(),
@@ -233,23 +216,23 @@ func (s KubeStore) Evict(ctx context.Context, p kube.PodRef, grace *time.Duratio
 }
 
 // DeletePod deletes a pod. A grace of 0 removes the pod at once, unless it has finalizers.
-func (s KubeStore) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
-	k := s.c.kube
-	call := Call{Op: KubeDeletePod, Host: s.nodeOfPod(p), Name: p.String(), Writes: true}
-	return s.c.runCall(ctx, call, func(call *Call) error {
+func (s Store) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+	k := s.k
+	call := simenv.Call{Op: OpDeletePod, Host: s.nodeOfPod(p), Name: p.String(), Writes: true}
+	return s.k.env.RunCall(ctx, call, func(call *simenv.Call) error {
 		it, err := k.getPod(p, call.Host)
 		if err != nil {
 			return err
 		}
-		s.c.checkPodDeletion(call, it, grace)
-		s.c.checkBudgetOverride(call, it)
+		k.checkPodDeletion(call, it, grace)
+		k.checkBudgetOverride(call, it)
 		k.deletePod(it, effectiveGrace(it, grace))
 		k.runControllers()
 		return nil
 	})
 }
 
-func effectiveGrace(it *kubeItem, grace *time.Duration) time.Duration {
+func effectiveGrace(it *item, grace *time.Duration) time.Duration {
 	if grace != nil {
 		return *grace
 	}
@@ -257,7 +240,7 @@ func effectiveGrace(it *kubeItem, grace *time.Duration) time.Duration {
 }
 
 // getPod returns the pod for a reference, or an error if the API server is down.
-func (k *kubeState) getPod(p kube.PodRef, host string) (*kubeItem, error) {
+func (k *Cluster) getPod(p kube.PodRef, host string) (*item, error) {
 	if err := k.checkReachable(host); err != nil {
 		return nil, err
 	}
@@ -269,23 +252,23 @@ func (k *kubeState) getPod(p kube.PodRef, host string) (*kubeItem, error) {
 }
 
 // nodeOfPod returns the node of a pod, for faults and records.
-func (s KubeStore) nodeOfPod(p kube.PodRef) string {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	s.c.runDueTimers()
-	it := s.c.kube.pods.findItem(p.Namespace, p.Name)
+func (s Store) nodeOfPod(p kube.PodRef) string {
+	s.k.env.Lock()
+	defer s.k.env.Unlock()
+	s.k.env.RunDueTimers()
+	it := s.k.pods.findItem(p.Namespace, p.Name)
 	if it == nil || p.UID != "" && it.rec.Pod.UID != p.UID {
 		return ""
 	}
 	return it.rec.Pod.Node
 }
 
-// waitEvictTime waits for Layout.EvictTime.
-func (c *Cluster) waitEvictTime(ctx context.Context, dryRun bool) error {
-	if c.layout.EvictTime == 0 {
+// waitEvictTime waits for Config.EvictTime.
+func (k *Cluster) waitEvictTime(ctx context.Context, dryRun bool) error {
+	if k.cfg.EvictTime == 0 {
 		return nil
 	}
-	timer := time.NewTimer(c.layout.EvictTime)
+	timer := time.NewTimer(k.cfg.EvictTime)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -296,13 +279,13 @@ func (c *Cluster) waitEvictTime(ctx context.Context, dryRun bool) error {
 }
 
 // Writable reports whether clients can create and delete objects of the resource.
-func (r KubeResource) Writable() bool {
+func (r APIResource) Writable() bool {
 	return r.Resource == "leases" || r.Resource == "configmaps" || r.Resource == "endpoints"
 }
 
 // CreateObject creates an object of a writable resource. An existing name is a Conflict.
-func (s KubeStore) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
-	return s.writeObject(ctx, KubeCreateObject, q, func(k *kubeState, t *kubeTable) error {
+func (s Store) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+	return s.writeObject(ctx, OpCreateObject, q, func(k *Cluster, t *table) error {
 		kind, rec, err := k.parseObject(kube.Object{Meta: kube.Meta{Namespace: q.Namespace}, JSON: manifest})
 		switch {
 		case err != nil:
@@ -321,11 +304,11 @@ func (s KubeStore) CreateObject(ctx context.Context, q kube.ObjectQuery, manifes
 }
 
 // DeleteObject deletes an object of a writable resource. uid must be the object's UID.
-func (s KubeStore) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+func (s Store) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	if q.Name == "" || uid == "" {
 		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the object's name or UID is empty")
 	}
-	return s.writeObject(ctx, KubeDeleteObject, q, func(k *kubeState, t *kubeTable) error {
+	return s.writeObject(ctx, OpDeleteObject, q, func(k *Cluster, t *table) error {
 		it := t.findItem(q.Namespace, q.Name)
 		if it == nil {
 			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "%s %q not found", q.Resource, q.Name)
@@ -338,15 +321,15 @@ func (s KubeStore) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid str
 	})
 }
 
-func (s KubeStore) writeObject(ctx context.Context, op Op, q kube.ObjectQuery, write func(*kubeState, *kubeTable) error) error {
-	k := s.c.kube
-	return s.c.runCall(ctx, Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true}, func(*Call) error {
+func (s Store) writeObject(ctx context.Context, op string, q kube.ObjectQuery, write func(*Cluster, *table) error) error {
+	k := s.k
+	return s.k.env.RunCall(ctx, simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true}, func(*simenv.Call) error {
 		if err := k.checkReachable(""); err != nil {
 			return err
 		}
 		t := k.findTable(q.Group, q.Resource)
 		if t == nil || !t.Writable() || q.Namespace == "" {
-			return unknownResourceError(KubeQuery{Group: q.Group, Resource: q.Resource})
+			return unknownResourceError(Query{Group: q.Group, Resource: q.Resource})
 		}
 		return write(k, t)
 	})

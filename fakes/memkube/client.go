@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"context"
@@ -15,16 +15,12 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Kube returns the Kubernetes API of the cluster. The masters and workers are its nodes. See [Cluster.Kubernetes] for the
-// actions of tests and administrators.
-func (c *Cluster) Kube() kube.API { return kubeClient{c.KubeStore()} }
-
-type kubeClient struct{ s KubeStore }
+type client struct{ s Store }
 
 // Node implements [kube.Nodes].
-func (f kubeClient) Node(ctx context.Context, name string) (kube.Node, error) {
+func (f client) Node(ctx context.Context, name string) (kube.Node, error) {
 	var node *kube.Node
-	_, err := f.s.forEachObject(ctx, KubeQuery{Resource: "nodes", Name: name}, name, func(_ *kubeState, r *kubeRecord) { node = r.Node })
+	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes", Name: name}, name, func(_ *Cluster, r *record) { node = r.Node })
 	switch {
 	case err != nil:
 		return kube.Node{}, err
@@ -35,14 +31,14 @@ func (f kubeClient) Node(ctx context.Context, name string) (kube.Node, error) {
 }
 
 // Nodes implements [kube.Nodes].
-func (f kubeClient) Nodes(ctx context.Context) ([]kube.Node, error) {
+func (f client) Nodes(ctx context.Context) ([]kube.Node, error) {
 	var nodes []kube.Node
-	_, err := f.s.forEachObject(ctx, KubeQuery{Resource: "nodes"}, "", func(_ *kubeState, r *kubeRecord) { nodes = append(nodes, *r.Node) })
+	_, err := f.s.forEachObject(ctx, Query{Resource: "nodes"}, "", func(_ *Cluster, r *record) { nodes = append(nodes, *r.Node) })
 	return nodes, err
 }
 
 // PatchNode implements [kube.Nodes].
-func (f kubeClient) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
+func (f client) PatchNode(ctx context.Context, name string, p kube.NodePatch) (kube.Node, error) {
 	if p.Taints != nil && p.Version == "" {
 		return kube.Node{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", name, "a patch that replaces the taints needs a resource version")
 	}
@@ -97,7 +93,7 @@ func describePatch(p kube.NodePatch) string {
 }
 
 // DeleteNode implements [kube.Nodes].
-func (f kubeClient) DeleteNode(ctx context.Context, name, uid string) error {
+func (f client) DeleteNode(ctx context.Context, name, uid string) error {
 	return f.s.DeleteNode(ctx, name, uid)
 }
 
@@ -120,13 +116,13 @@ func (f podFilter) matchesPod(p *kube.Pod) bool {
 }
 
 // Pods implements [kube.Pods].
-func (f kubeClient) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
+func (f client) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, error) {
 	filter, err := newPodFilter(q)
 	if err != nil {
 		return kube.PodList{}, err
 	}
 	var list kube.PodList
-	version, err := f.s.forEachObject(ctx, KubeQuery{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node, func(_ *kubeState, r *kubeRecord) {
+	version, err := f.s.forEachObject(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, q.Node, func(_ *Cluster, r *record) {
 		if filter.matchesPod(r.Pod) {
 			list.Pods = append(list.Pods, *r.Pod)
 		}
@@ -136,7 +132,7 @@ func (f kubeClient) Pods(ctx context.Context, q kube.PodQuery) (kube.PodList, er
 }
 
 // WatchPods implements [kube.Pods].
-func (f kubeClient) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
+func (f client) WatchPods(ctx context.Context, q kube.PodQuery, version string, on func(kube.PodChange) error) error {
 	filter, err := newPodFilter(q)
 	if err != nil {
 		return err
@@ -145,7 +141,7 @@ func (f kubeClient) WatchPods(ctx context.Context, q kube.PodQuery, version stri
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "fakes.Kube", q.Node, "invalid resource version %q: use the version of a list", version)
 	}
-	return f.s.Watch(ctx, KubeQuery{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node, func(c KubeChange) error {
+	return f.s.Watch(ctx, Query{Resource: "pods", Namespace: q.Namespace, Node: q.Node}, from, q.Node, func(c Change) error {
 		switch {
 		case c.New != nil && filter.matchesPod(c.New.Pod):
 			return on(kube.PodChange{Pod: *c.New.Pod})
@@ -159,25 +155,25 @@ func (f kubeClient) WatchPods(ctx context.Context, q kube.PodQuery, version stri
 }
 
 // Evict implements [kube.Pods].
-func (f kubeClient) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+func (f client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	return f.s.Evict(ctx, p, grace, false)
 }
 
 // DeletePod implements [kube.Pods].
-func (f kubeClient) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
+func (f client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duration) error {
 	return f.s.DeletePod(ctx, p, grace)
 }
 
 // Budgets implements [kube.Pods].
-func (f kubeClient) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
+func (f client) Budgets(ctx context.Context, namespace string) ([]kube.Budget, error) {
 	var budgets []kube.Budget
-	q := KubeQuery{Group: "policy", Resource: "poddisruptionbudgets", Namespace: namespace}
-	_, err := f.s.forEachObject(ctx, q, "", func(_ *kubeState, r *kubeRecord) { budgets = append(budgets, *r.Budget) })
+	q := Query{Group: "policy", Resource: "poddisruptionbudgets", Namespace: namespace}
+	_, err := f.s.forEachObject(ctx, q, "", func(_ *Cluster, r *record) { budgets = append(budgets, *r.Budget) })
 	return budgets, err
 }
 
 // Objects implements [kube.Objects].
-func (f kubeClient) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+func (f client) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	if q.Resource == "" {
 		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "the query has no resource")
 	}
@@ -186,11 +182,11 @@ func (f kubeClient) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Obj
 		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "fakes.Kube", "%w", err)
 	}
 	var objects []kube.Object
-	query := KubeQuery{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
+	query := Query{Group: q.Group, Resource: q.Resource, Namespace: q.Namespace, Name: q.Name}
 	if t := f.s.findResource(q.Group, q.Resource); q.Version != "" && t.Version != q.Version || t.Resource == "" {
 		query.Group, query.Resource = q.Group+"/"+q.Version, q.Resource // an unknown resource makes the call fail
 	}
-	_, err = f.s.forEachObject(ctx, query, "", func(k *kubeState, r *kubeRecord) {
+	_, err = f.s.forEachObject(ctx, query, "", func(k *Cluster, r *record) {
 		if o := k.copyObject(r); o.Object != nil && labelsel.MatchesAll(labels, o.Object.Labels) {
 			objects = append(objects, *o.Object)
 		}
@@ -202,20 +198,20 @@ func (f kubeClient) Objects(ctx context.Context, q kube.ObjectQuery) ([]kube.Obj
 }
 
 // CreateObject implements [kube.ObjectWriter].
-func (f kubeClient) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
+func (f client) CreateObject(ctx context.Context, q kube.ObjectQuery, manifest json.RawMessage) error {
 	return f.s.CreateObject(ctx, q, manifest)
 }
 
 // DeleteObject implements [kube.ObjectWriter].
-func (f kubeClient) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
+func (f client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string) error {
 	return f.s.DeleteObject(ctx, q, uid)
 }
 
-func (s KubeStore) findResource(group, resource string) KubeResource {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	if t := s.c.kube.findTable(group, resource); t != nil {
-		return t.KubeResource
+func (s Store) findResource(group, resource string) APIResource {
+	s.k.env.Lock()
+	defer s.k.env.Unlock()
+	if t := s.k.findTable(group, resource); t != nil {
+		return t.APIResource
 	}
-	return KubeResource{}
+	return APIResource{}
 }

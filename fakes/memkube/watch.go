@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"context"
@@ -8,23 +8,24 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// KubeChange is a change in a watch. Old is nil for an added object, and New for a deleted one.
-type KubeChange struct {
-	Old, New *KubeObject
+// Change is a change in a watch. Old is nil for an added object, and New for a deleted one.
+type Change struct {
+	Old, New *AnyObject
 	Version  int64 // of the store after the change
 }
 
 // Watch calls on for each change after version from, in order. Watch returns ctx's error or on's error, a [*kube.GoneError] if
 // from is too old, nil when the server ends the watch, and Unavailable when the server goes down. Hooks and faults apply only
 // to the start of a watch.
-func (s KubeStore) Watch(ctx context.Context, q KubeQuery, from int64, host string, on func(KubeChange) error) error {
+func (s Store) Watch(ctx context.Context, q Query, from int64, host string, on func(Change) error) error {
 	var ends int
-	var t *kubeTable
-	k := s.c.kube
-	err := s.c.runCall(ctx, Call{Op: KubeWatch, Host: host, Name: q.Resource}, func(*Call) error {
+	var t *table
+	k := s.k
+	err := s.k.env.RunCall(ctx, simenv.Call{Op: OpWatch, Host: host, Name: q.Resource}, func(*simenv.Call) error {
 		ends = k.watchEpoch
 		if t = k.findTable(q.Group, q.Resource); t == nil {
 			return unknownResourceError(q)
@@ -51,21 +52,21 @@ func (s KubeStore) Watch(ctx context.Context, q KubeQuery, from int64, host stri
 			continue
 		}
 		if err := next.waitForChange(ctx); err != nil {
-			return lifecycle.Wrap(err, string(KubeWatch), host)
+			return lifecycle.Wrap(err, OpWatch, host)
 		}
 	}
 }
 
 var errWatchClosed = errors.New("the server ends the watch")
 
-// kubeWakeup tells a watch when the next change is possible.
-type kubeWakeup struct {
+// wakeup tells a watch when the next change is possible.
+type wakeup struct {
 	changed <-chan struct{}
 	in      time.Duration // until the next timer of the cluster; negative means never
 }
 
 // waitForChange waits for the next possible change, without the cluster's lock.
-func (n kubeWakeup) waitForChange(ctx context.Context) error {
+func (n wakeup) waitForChange(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -84,42 +85,38 @@ func (n kubeWakeup) waitForChange(ctx context.Context) error {
 }
 
 // nextChanges returns the changes after a version, or when to check again.
-func (s KubeStore) nextChanges(t *kubeTable, q KubeQuery, from *int64, host string, ends int) ([]KubeChange, kubeWakeup, error) {
-	c, k := s.c, s.c.kube
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.runDueTimers()
+func (s Store) nextChanges(t *table, q Query, from *int64, host string, ends int) ([]Change, wakeup, error) {
+	k := s.k
+	k.env.Lock()
+	defer k.env.Unlock()
+	k.env.RunDueTimers()
 	if err := k.checkReachable(host); err != nil {
-		return nil, kubeWakeup{}, err
+		return nil, wakeup{}, err
 	}
 	if k.watchEpoch != ends {
-		return nil, kubeWakeup{}, errWatchClosed
+		return nil, wakeup{}, errWatchClosed
 	}
 	if t == k.endpoints {
 		k.renewLeaderRecords()
 	}
 	if *from < k.oldest {
-		return nil, kubeWakeup{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w", &kube.GoneError{Version: fmt.Sprint(*from)})
+		return nil, wakeup{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w", &kube.GoneError{Version: fmt.Sprint(*from)})
 	}
 	changes := k.changesSince(t, q, *from)
 	*from = max(*from, k.version)
 	if len(changes) > 0 {
-		return changes, kubeWakeup{}, nil
+		return changes, wakeup{}, nil
 	}
 	if k.changed == nil {
 		k.changed = make(chan struct{})
 	}
-	n := kubeWakeup{changed: k.changed, in: -1}
-	if len(c.timers) > 0 {
-		n.in = max(0, c.timers[0].due.Sub(c.now()))
-	}
-	return nil, n, nil
+	return nil, wakeup{changed: k.changed, in: k.env.UntilNextTimer()}, nil
 }
 
 // changesSince returns the changes after a version that match q.
-func (k *kubeState) changesSince(t *kubeTable, q KubeQuery, from int64) []KubeChange {
-	i, _ := slices.BinarySearchFunc(k.log, from+1, func(l kubeLogEntry, v int64) int { return int(l.version - v) })
-	var changes []KubeChange
+func (k *Cluster) changesSince(t *table, q Query, from int64) []Change {
+	i, _ := slices.BinarySearchFunc(k.log, from+1, func(l logEntry, v int64) int { return int(l.version - v) })
+	var changes []Change
 	for _, l := range k.log[i:] {
 		if l.table != t {
 			continue
@@ -134,7 +131,7 @@ func (k *kubeState) changesSince(t *kubeTable, q KubeQuery, from int64) []KubeCh
 		if !q.matchesNode(l.old) && !q.matchesNode(l.new) {
 			continue
 		}
-		change := KubeChange{Version: l.version}
+		change := Change{Version: l.version}
 		if l.old != nil {
 			o := k.copyObject(l.old)
 			change.Old = &o

@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"fmt"
@@ -11,7 +11,7 @@ import (
 
 // updateBudgetStatus simulates the disruption controller, which updates the status of a budget. The controllers run directly after
 // each change, so each eviction sees the effect of the earlier ones, and the status needs no list of disrupted pods.
-func (k *kubeState) updateBudgetStatus(it *kubeItem) {
+func (k *Cluster) updateBudgetStatus(it *item) {
 	if !k.isStored(it) {
 		return
 	}
@@ -24,14 +24,14 @@ func (k *kubeState) updateBudgetStatus(it *kubeItem) {
 	if was := it.rec.Budget; b.Expected == was.Expected && b.Healthy == was.Healthy && b.Desired == was.Desired && b.Allowed == was.Allowed {
 		return
 	}
-	k.storeRecord(it, &kubeRecord{KubeObject: KubeObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b}})
+	k.storeRecord(it, &record{AnyObject: AnyObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b}})
 }
 
 // countBudgetPods returns a budget's numbers of expected, healthy and required pods. Percentages are of the pods that the controllers
 // want, and are rounded up. Pods without a controller are not counted there.
-func (k *kubeState) countBudgetPods(b *kube.Budget) (expected, healthy, desired int) {
+func (k *Cluster) countBudgetPods(b *kube.Budget) (expected, healthy, desired int) {
 	pods, wanted := 0, 0
-	var sets []*kubeWorkload
+	var sets []*workload
 	for _, it := range k.pods.inNamespace(b.Namespace) {
 		p := it.rec.Pod
 		if !labelsel.Matches(b.Selector, p.Labels) {
@@ -55,7 +55,7 @@ func (k *kubeState) countBudgetPods(b *kube.Budget) (expected, healthy, desired 
 	return pods, healthy, parseIntOrPercent(b.MinAvailable, pods)
 }
 
-func containsSet(sets []*kubeWorkload, s *kubeWorkload) bool {
+func containsSet(sets []*workload, s *workload) bool {
 	for _, other := range sets {
 		if other == s {
 			return true
@@ -64,7 +64,7 @@ func containsSet(sets []*kubeWorkload, s *kubeWorkload) bool {
 	return false
 }
 
-func (s *kubeWorkload) desiredReplicas() int {
+func (s *workload) desiredReplicas() int {
 	if s.isPerNode() {
 		return len(s.pods)
 	}
@@ -89,7 +89,7 @@ const (
 )
 
 // evictionBlocker returns why the pod's budgets forbid its eviction, or "" (pkg/registry/core/pod/storage/eviction.go).
-func (k *kubeState) evictionBlocker(it *kubeItem) string {
+func (k *Cluster) evictionBlocker(it *item) string {
 	p := it.rec.Pod
 	if !p.Deleting.IsZero() || p.IsFinished() || p.Phase == kube.Pending {
 		return ""

@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"slices"
@@ -13,11 +13,11 @@ const (
 )
 
 // addPod adds a pod. If the pod has a node, the kubelet starts the pod. Otherwise, the pod waits for the scheduler.
-func (k *kubeState) addPod(p kube.Pod, s *kubeWorkload, takes time.Duration) *kubeItem {
+func (k *Cluster) addPod(p kube.Pod, s *workload, takes time.Duration) *item {
 	if takes == 0 {
 		takes = k.scaleByPace(podStopTime)
 	}
-	it := k.insertRecord(k.pods, &kubeRecord{KubeObject: KubeObject{Pod: &p}})
+	it := k.insertRecord(k.pods, &record{AnyObject: AnyObject{Pod: &p}})
 	it.workload, it.stopTime = s, takes
 	if s != nil {
 		s.pods = append(s.pods, it)
@@ -34,7 +34,7 @@ func (k *kubeState) addPod(p kube.Pod, s *kubeWorkload, takes time.Duration) *ku
 }
 
 // schedulePods simulates the scheduler.
-func (k *kubeState) schedulePods() {
+func (k *Cluster) schedulePods() {
 	if !k.needsScheduling {
 		return
 	}
@@ -56,7 +56,7 @@ func (k *kubeState) schedulePods() {
 }
 
 // chooseNode chooses the node with the fewest pods of the workload, then with the fewest pods, then by name.
-func (k *kubeState) chooseNode(it *kubeItem) string {
+func (k *Cluster) chooseNode(it *item) string {
 	siblings := map[string]int{}
 	if it.workload != nil {
 		for _, other := range it.workload.pods {
@@ -96,7 +96,7 @@ func isReady(conditions []kube.Condition) bool {
 }
 
 // startPod simulates the kubelet that starts a pod's containers.
-func (k *kubeState) startPod(it *kubeItem) {
+func (k *Cluster) startPod(it *item) {
 	it.started++
 	start := it.started
 	if !k.hasKubelet(it) || it.rec.Pod.IsFinished() {
@@ -113,7 +113,7 @@ func (k *kubeState) startPod(it *kubeItem) {
 	})
 }
 
-func (k *kubeState) markPodReady(it *kubeItem) {
+func (k *Cluster) markPodReady(it *item) {
 	k.setPod(it, func(p *kube.Pod) {
 		p.Phase = kube.Running
 		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: k.now()})
@@ -124,7 +124,7 @@ func (k *kubeState) markPodReady(it *kubeItem) {
 	})
 }
 
-func (k *kubeState) markPodNotReady(it *kubeItem, reason, message string) {
+func (k *Cluster) markPodNotReady(it *item, reason, message string) {
 	if !isReady(it.rec.Pod.Conditions) {
 		return
 	}
@@ -153,14 +153,14 @@ func setCondition(all []kube.Condition, c kube.Condition) []kube.Condition {
 }
 
 // hasKubelet reports whether a kubelet runs on the pod's node. Nodes without a machine always have one.
-func (k *kubeState) hasKubelet(it *kubeItem) bool {
-	m := k.c.machines[it.rec.Pod.Node]
+func (k *Cluster) hasKubelet(it *item) bool {
+	m := k.machines[it.rec.Pod.Node]
 	return m == nil || m.kubelet
 }
 
 // deletePod deletes a pod with a grace period. A pod with running containers is removed when the kubelet has ended them, and
 // other pods at once.
-func (k *kubeState) deletePod(it *kubeItem, grace time.Duration) {
+func (k *Cluster) deletePod(it *item, grace time.Duration) {
 	p := it.rec.Pod
 	if p.Deleting.IsZero() {
 		k.setPod(it, func(p *kube.Pod) { p.Deleting = k.now() })
@@ -174,7 +174,7 @@ func (k *kubeState) deletePod(it *kubeItem, grace time.Duration) {
 }
 
 // stopPodAfter simulates the kubelet that ends a pod's containers.
-func (k *kubeState) stopPodAfter(it *kubeItem, takes time.Duration) {
+func (k *Cluster) stopPodAfter(it *item, takes time.Duration) {
 	start := it.started
 	k.scheduleAfter(takes, func() {
 		if k.isStored(it) && it.started == start && k.hasKubelet(it) {
@@ -184,7 +184,7 @@ func (k *kubeState) stopPodAfter(it *kubeItem, takes time.Duration) {
 }
 
 // handlePodStopped removes a pod whose containers have ended, unless the pod has finalizers.
-func (k *kubeState) handlePodStopped(it *kubeItem) {
+func (k *Cluster) handlePodStopped(it *item) {
 	it.ended = true
 	if len(it.rec.Pod.Finalizers) == 0 {
 		k.removeItem(it)

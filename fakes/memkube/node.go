@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"cmp"
@@ -27,19 +27,14 @@ const (
 	unreachableTaint = "node.kubernetes.io/unreachable"
 )
 
-// isKubernetesNode reports whether the machine is a node of Kubernetes.
-func (m *Machine) isKubernetesNode() bool {
-	return m.node.Role == lifecycle.Master || m.node.Role == lifecycle.Worker
-}
-
 // registerNode simulates a kubelet that creates the machine's Node, with only the labels of the kubelet and kubeadm.
-func (k *kubeState) registerNode(m *Machine) *kubeItem {
+func (k *Cluster) registerNode(m *machine) *item {
 	n := kube.Node{
 		Meta: kube.Meta{
-			Name: m.node.Name,
+			Name: m.Node.Name,
 			Labels: map[string]string{
 				"beta.kubernetes.io/arch": "amd64", "beta.kubernetes.io/os": "linux",
-				"kubernetes.io/arch": "amd64", "kubernetes.io/os": "linux", "kubernetes.io/hostname": m.node.Name,
+				"kubernetes.io/arch": "amd64", "kubernetes.io/os": "linux", "kubernetes.io/hostname": m.Node.Name,
 			},
 			Annotations: map[string]string{
 				"kubeadm.alpha.kubernetes.io/cri-socket":                 "unix:///run/containerd/containerd.sock",
@@ -47,28 +42,29 @@ func (k *kubeState) registerNode(m *Machine) *kubeItem {
 				"volumes.kubernetes.io/controller-managed-attach-detach": "true",
 			},
 		},
-		BootID: m.bootID, KubeletVersion: "v1.32.9",
+		BootID: m.State().BootID, KubeletVersion: "v1.32.9",
 	}
-	if m.node.Role == lifecycle.Master {
+	if m.Node.Role == lifecycle.Master {
 		n.Labels["node-role.kubernetes.io/control-plane"] = ""
 		n.Labels["node.kubernetes.io/exclude-from-external-load-balancers"] = ""
 		n.Taints = append(n.Taints, kube.Taint{Key: "node-role.kubernetes.io/control-plane", Effect: "NoSchedule"})
 	}
-	return k.insertRecord(k.nodes, &kubeRecord{KubeObject: KubeObject{Node: &n}})
+	return k.insertRecord(k.nodes, &record{AnyObject: AnyObject{Node: &n}})
 }
 
-// handleKubeletStop simulates the effects of the end of a machine's operating system.
-func (k *kubeState) handleKubeletStop(m *Machine) {
+// HandleKubeletStop simulates the effects of the end of a machine's operating system.
+func (k *Cluster) HandleKubeletStop(name string) {
+	m := k.machines[name]
 	if !m.isKubernetesNode() {
 		return
 	}
-	if up := k.uptimes[m.node.Name]; up.until.IsZero() {
-		k.uptimes[m.node.Name] = kubeletUptime{up.from, k.now()}
+	if up := k.uptimes[m.Node.Name]; up.until.IsZero() {
+		k.uptimes[m.Node.Name] = kubeletUptime{up.from, k.now()}
 	}
 	m.kubelet = false
 	m.kubeletEpoch++
 	was := m.kubeletEpoch
-	k.wakeWatchers()
+	k.WakeWatchers()
 	k.scheduleAfter(k.scaleByPace(nodeGrace), func() {
 		if m.kubeletEpoch == was {
 			k.markNodeUnreachable(m, was)
@@ -77,8 +73,8 @@ func (k *kubeState) handleKubeletStop(m *Machine) {
 }
 
 // markNodeUnreachable simulates the node lifecycle controller after a kubelet has stopped reporting.
-func (k *kubeState) markNodeUnreachable(m *Machine, was int) {
-	name := m.node.Name
+func (k *Cluster) markNodeUnreachable(m *machine, was int) {
+	name := m.Node.Name
 	n := k.nodes.findItem("", name)
 	if n == nil {
 		return
@@ -103,47 +99,48 @@ func (k *kubeState) markNodeUnreachable(m *Machine, was int) {
 	})
 }
 
-// handleMachineBoot simulates the effects of a machine's boot: its kubelet joins.
-func (k *kubeState) handleMachineBoot(m *Machine) {
+// HandleMachineBoot simulates the effects of a machine's boot: its kubelet joins.
+func (k *Cluster) HandleMachineBoot(name string) {
+	m := k.machines[name]
 	if !m.isKubernetesNode() {
 		return
 	}
-	boot := m.boots
+	boot := m.State().Boots
 	k.scheduleAfter(k.scaleByPace(kubeletRegisterDelay), func() {
-		if boot != m.boots {
+		if boot != m.State().Boots {
 			return
 		}
 		m.kubeletEpoch++ // the kubelet reports again
-		k.uptimes[m.node.Name] = kubeletUptime{from: k.now()}
-		n := k.nodes.findItem("", m.node.Name)
+		k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
+		n := k.nodes.findItem("", m.Node.Name)
 		if n == nil {
 			n = k.registerNode(m)
 		}
 		k.setNode(n, func(n *kube.Node) {
-			n.BootID = m.bootID
+			n.BootID = m.State().BootID
 			n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
 				Message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:Network plugin returns error: cni plugin not initialized", Since: k.now()})
 			n.Taints = withTaints(withoutTaints(n.Taints, unreachableTaint), kube.Taint{Key: notReadyTaint, Effect: "NoSchedule"})
 		})
 	})
 	k.scheduleAfter(k.scaleByPace(kubeletReadyDelay), func() {
-		if n := k.nodes.findItem("", m.node.Name); boot == m.boots && n != nil {
+		if n := k.nodes.findItem("", m.Node.Name); boot == m.State().Boots && n != nil {
 			k.markNodeReady(m, n)
 		}
 	})
 }
 
 // markNodeReady simulates a kubelet after its start. The kubelet starts the pods on its node, and ends deleted ones.
-func (k *kubeState) markNodeReady(m *Machine, n *kubeItem) {
+func (k *Cluster) markNodeReady(m *machine, n *item) {
 	m.kubelet = true
-	m.clearOutage()
+	m.OnNodeReady()
 	k.setNode(n, func(n *kube.Node) {
-		n.BootID = m.bootID
+		n.BootID = m.State().BootID
 		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "True", Reason: "KubeletReady",
 			Message: "kubelet is posting ready status", Since: k.now()})
 		n.Taints = withoutTaints(n.Taints, notReadyTaint, unreachableTaint)
 	})
-	for _, it := range k.podsOn(m.node.Name) {
+	for _, it := range k.podsOn(m.Node.Name) {
 		it.started++
 		k.markPodNotReady(it, "ContainersNotReady", "containers are not ready")
 		if it.rec.Pod.Deleting.IsZero() {
@@ -159,7 +156,7 @@ func (k *kubeState) markNodeReady(m *Machine, n *kubeItem) {
 }
 
 // deleteNode removes a Node. Some time later, its pods are removed, even if their containers are running.
-func (k *kubeState) deleteNode(n *kubeItem) {
+func (k *Cluster) deleteNode(n *item) {
 	name := n.name
 	k.removeItem(n)
 	k.scheduleAfter(k.scaleByPace(podGCDelay), func() {
@@ -174,8 +171,8 @@ func (k *kubeState) deleteNode(n *kubeItem) {
 }
 
 // podsOn returns the pods assigned to a node.
-func (k *kubeState) podsOn(node string) []*kubeItem {
-	var all []*kubeItem
+func (k *Cluster) podsOn(node string) []*item {
+	var all []*item
 	for _, it := range k.pods.items {
 		if it.rec.Pod.Node == node {
 			all = append(all, it)
@@ -185,7 +182,7 @@ func (k *kubeState) podsOn(node string) []*kubeItem {
 }
 
 // taintCordoned simulates the controller that adds a taint to cordoned nodes, and removes it from others.
-func (k *kubeState) taintCordoned() {
+func (k *Cluster) taintCordoned() {
 	if !k.needsScheduling {
 		return // no node has changed
 	}
@@ -226,7 +223,8 @@ func withoutTaints(all []kube.Taint, keys ...string) []kube.Taint {
 // kubectlManager is the field manager of an administrator's changes.
 const kubectlManager = "kubectl"
 
-func (k *kubeState) cordonAsAdmin(name, by string) {
+// CordonAsAdmin cordons a node on behalf of the administrator by.
+func (k *Cluster) CordonAsAdmin(name, by string) {
 	n := k.nodes.findItem("", name)
 	if n == nil || n.rec.Node.Unschedulable {
 		return
@@ -236,7 +234,8 @@ func (k *kubeState) cordonAsAdmin(name, by string) {
 	k.runControllers()
 }
 
-func (k *kubeState) uncordonAsAdmin(name string) {
+// UncordonAsAdmin uncordons a node on behalf of an administrator.
+func (k *Cluster) UncordonAsAdmin(name string) {
 	delete(k.cordons, name)
 	n := k.nodes.findItem("", name)
 	if n == nil || !n.rec.Node.Unschedulable {
@@ -260,9 +259,9 @@ const (
 type kubeletUptime struct{ from, until time.Time }
 
 // renewHeartbeats brings the kubelets' Leases up to date before a read.
-func (k *kubeState) renewHeartbeats(leases *kubeTable) {
-	for _, m := range k.c.sortedMachines() {
-		name := m.node.Name
+func (k *Cluster) renewHeartbeats(leases *table) {
+	for _, m := range k.sortedMachines {
+		name := m.Node.Name
 		lease := leases.findItem(heartbeatNamespace, name)
 		if k.nodes.findItem("", name) == nil {
 			if lease != nil {
@@ -278,7 +277,12 @@ func (k *kubeState) renewHeartbeats(leases *kubeTable) {
 		if lease == nil {
 			k.addObject(leases, kube.Meta{Namespace: heartbeatNamespace, Name: name}, body)
 		} else if string(lease.rec.body["spec"]) != spec {
-			k.setObject(lease, func(r *kubeRecord) { r.body = body })
+			k.setObject(lease, func(r *record) { r.body = body })
 		}
 	}
+}
+
+// isKubernetesNode reports whether the machine is a node of Kubernetes.
+func (m *machine) isKubernetesNode() bool {
+	return m.Node.Role == lifecycle.Master || m.Node.Role == lifecycle.Worker
 }

@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"encoding/json"
@@ -20,18 +20,18 @@ const (
 
 // patroniCluster simulates the published state of a Postgres cluster of postgres-operator, which runs Patroni.
 type patroniCluster struct {
-	k               *kubeState
+	k               *Cluster
 	namespace, name string
-	set             *kubeWorkload
-	record          *kubeItem // the Endpoints with the leader record
-	leader          string    // the pod; "" while there is none
+	set             *workload
+	record          *item  // the Endpoints with the leader record
+	leader          string // the pod; "" while there is none
 	electing        bool
 	timeline        int
 	transitions     int
 	acquired        time.Time
 }
 
-func (k *kubeState) addPatroni(namespace, name string, members int) {
+func (k *Cluster) addPatroni(namespace, name string, members int) {
 	labels := map[string]string{"application": "spilo", "cluster-name": name}
 	pg := fmt.Sprintf(`{"numberOfInstances":%d,"postgresql":{"version":"14"},"teamId":"cray"}`, members)
 	owner := k.addObject(k.findTable("acid.zalan.do", "postgresqls"), kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
@@ -49,7 +49,7 @@ func (k *kubeState) addPatroni(namespace, name string, members int) {
 }
 
 // runningMember returns the pod of that name if its Patroni is running, or nil.
-func (p *patroniCluster) runningMember(name string) *kubeItem {
+func (p *patroniCluster) runningMember(name string) *item {
 	it := p.k.pods.findItem(p.namespace, name)
 	if it == nil || it.workload != p.set || it.ended || !isReady(it.rec.Pod.Conditions) {
 		return nil
@@ -89,7 +89,7 @@ func (p *patroniCluster) reconcileMembers() {
 	}
 }
 
-func (p *patroniCluster) roleOf(it *kubeItem) string {
+func (p *patroniCluster) roleOf(it *item) string {
 	if it.name == p.leader {
 		return "master"
 	}
@@ -97,7 +97,7 @@ func (p *patroniCluster) roleOf(it *kubeItem) string {
 }
 
 // publishMemberState publishes the state of a member.
-func (p *patroniCluster) publishMemberState(it *kubeItem) {
+func (p *patroniCluster) publishMemberState(it *item) {
 	role, host := p.roleOf(it), 10+len(it.name)
 	p.k.setPod(it, func(pod *kube.Pod) {
 		pod.Labels, pod.Annotations = maps.Clone(pod.Labels), maps.Clone(pod.Annotations)
@@ -124,7 +124,7 @@ func (p *patroniCluster) scheduleElection() {
 }
 
 // findCandidate returns the first member that can lead, or nil.
-func (p *patroniCluster) findCandidate() *kubeItem {
+func (p *patroniCluster) findCandidate() *item {
 	for _, it := range p.set.pods {
 		if p.runningMember(it.name) != nil && it.rec.Pod.Deleting.IsZero() {
 			return it
@@ -137,7 +137,7 @@ func (p *patroniCluster) findCandidate() *kubeItem {
 // sees only objects with its labels. In its next loop, the leader hands over if the key names the
 // leader and a healthy member. The key is emptied in any case (Patroni 3.0.2: dcs/kubernetes.py,
 // manual_failover; ha.py, process_manual_failover_from_leader).
-func (p *patroniCluster) handleSwitchoverRequest(key *kubeItem) {
+func (p *patroniCluster) handleSwitchoverRequest(key *item) {
 	k, m := p.k, key.rec.objectMeta()
 	if key.table != p.record.table || m.Namespace != p.namespace || m.Name != p.name+"-failover" ||
 		!labelsel.Matches(&kube.Selector{MatchLabels: p.set.Labels}, m.Labels) {
@@ -150,12 +150,12 @@ func (p *patroniCluster) handleSwitchoverRequest(key *kubeItem) {
 		if m.Annotations["leader"] == p.leader && m.Annotations["member"] != p.leader {
 			p.promoteMember(p.runningMember(m.Annotations["member"]))
 		}
-		k.setObject(key, func(r *kubeRecord) { r.Object.Annotations = nil })
+		k.setObject(key, func(r *record) { r.Object.Annotations = nil })
 	})
 }
 
 // promoteMember makes a member the leader. A nil member is ignored.
-func (p *patroniCluster) promoteMember(it *kubeItem) {
+func (p *patroniCluster) promoteMember(it *item) {
 	if it == nil {
 		return
 	}
@@ -173,7 +173,7 @@ func (p *patroniCluster) promoteMember(it *kubeItem) {
 }
 
 // renewLeaderRecords updates the leader records. Real leaders do that every 10 s, and fake ones before each read.
-func (k *kubeState) renewLeaderRecords() {
+func (k *Cluster) renewLeaderRecords() {
 	now := formatPatroniTime(k.now().Truncate(patroniLoop))
 	for _, p := range k.patroni {
 		if p.leader != "" && k.isStored(p.record) && p.record.rec.Object.Annotations["renewTime"] != now {
@@ -188,7 +188,7 @@ func (p *patroniCluster) publishLeaderRecord() {
 	if !k.isStored(p.record) {
 		return
 	}
-	k.setObject(p.record, func(r *kubeRecord) {
+	k.setObject(p.record, func(r *record) {
 		a := maps.Clone(r.Object.Annotations)
 		if a == nil {
 			a = map[string]string{}

@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"cmp"
@@ -10,24 +10,21 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Kubernetes has the actions of tests and administrators on the Kubernetes part of the cluster. Injected faults do not apply to them. Actions on an unknown node or pod do nothing, and a [kube.PodRef] without UID matches any pod of that name. Kubernetes is safe for concurrent use.
-type Kubernetes struct{ c *Cluster }
-
-// Kubernetes returns the actions on the Kubernetes part of the cluster.
-func (c *Cluster) Kubernetes() Kubernetes { return Kubernetes{c} }
+// Admin has the actions of tests and administrators on the Kubernetes part of the cluster. Injected faults do not apply to them. Actions on an unknown node or pod do nothing, and a [kube.PodRef] without UID matches any pod of that name. Admin is safe for concurrent use.
+type Admin struct{ k *Cluster }
 
 // withState calls f with the lock held, and then runs the controllers.
-func (d Kubernetes) withState(f func(k *kubeState)) {
-	d.c.mu.Lock()
-	defer d.c.mu.Unlock()
-	d.c.runDueTimers()
-	f(d.c.kube)
-	d.c.kube.runControllers()
+func (d Admin) withState(f func(k *Cluster)) {
+	d.k.env.Lock()
+	defer d.k.env.Unlock()
+	d.k.env.RunDueTimers()
+	f(d.k)
+	d.k.runControllers()
 }
 
 // withPod calls f for a pod. A ref without UID matches any pod of that name.
-func (d Kubernetes) withPod(p kube.PodRef, f func(k *kubeState, it *kubeItem)) {
-	d.withState(func(k *kubeState) {
+func (d Admin) withPod(p kube.PodRef, f func(k *Cluster, it *item)) {
+	d.withState(func(k *Cluster) {
 		if it := k.pods.findItem(p.Namespace, p.Name); it != nil && (p.UID == "" || p.UID == it.rec.Pod.UID) {
 			f(k, it)
 		}
@@ -36,8 +33,8 @@ func (d Kubernetes) withPod(p kube.PodRef, f func(k *kubeState, it *kubeItem)) {
 
 // AddPod adds a pod without a workload, and returns the pod. By default, the pod is in the namespace default, is running and
 // ready, and has a grace period of 30 s. If a pod of that name exists, AddPod returns the existing pod unchanged.
-func (d Kubernetes) AddPod(p kube.Pod) kube.Pod {
-	d.withState(func(k *kubeState) {
+func (d Admin) AddPod(p kube.Pod) kube.Pod {
+	d.withState(func(k *Cluster) {
 		p.Namespace = cmp.Or(p.Namespace, "default")
 		it := k.pods.findItem(p.Namespace, p.Name)
 		if it == nil {
@@ -67,14 +64,14 @@ func withPodDefaults(p kube.Pod, now time.Time) kube.Pod {
 }
 
 // AddWorkload adds a workload with its pods, which are running and ready at once.
-func (d Kubernetes) AddWorkload(w Workload) {
-	d.withState(func(k *kubeState) {
+func (d Admin) AddWorkload(w Workload) {
+	d.withState(func(k *Cluster) {
 		k.runInstantly(func() { k.addWorkload(w) })
 	})
 }
 
 // runInstantly runs f and the controllers, with all effects at once.
-func (k *kubeState) runInstantly(f func()) {
+func (k *Cluster) runInstantly(f func()) {
 	k.instant = true
 	f()
 	k.runControllers()
@@ -82,18 +79,18 @@ func (k *kubeState) runInstantly(f func()) {
 }
 
 // AddBudget adds a disruption budget. Its status is counted from the pods.
-func (d Kubernetes) AddBudget(b kube.Budget) {
-	d.withState(func(k *kubeState) {
+func (d Admin) AddBudget(b kube.Budget) {
+	d.withState(func(k *Cluster) {
 		b.Namespace = cmp.Or(b.Namespace, "default")
 		if k.budgets.findItem(b.Namespace, b.Name) == nil {
-			k.queueBudgetUpdate(k.insertRecord(k.budgets, &kubeRecord{KubeObject: KubeObject{Budget: &b}}))
+			k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &b}}))
 		}
 	})
 }
 
 // RemoveBudget removes a disruption budget.
-func (d Kubernetes) RemoveBudget(namespace, name string) {
-	d.withState(func(k *kubeState) {
+func (d Admin) RemoveBudget(namespace, name string) {
+	d.withState(func(k *Cluster) {
 		if it := k.budgets.findItem(namespace, name); it != nil {
 			k.removeItem(it)
 		}
@@ -102,8 +99,8 @@ func (d Kubernetes) RemoveBudget(namespace, name string) {
 
 // SetObject adds or replaces an object. o.JSON must have apiVersion and kind; otherwise, the error is Invalid. Metadata missing
 // in o.Meta are taken from o.JSON.
-func (d Kubernetes) SetObject(o kube.Object) (err error) {
-	d.withState(func(k *kubeState) {
+func (d Admin) SetObject(o kube.Object) (err error) {
+	d.withState(func(k *Cluster) {
 		t, rec, e := k.parseObject(o)
 		if err = e; err != nil {
 			return
@@ -123,8 +120,8 @@ func (d Kubernetes) SetObject(o kube.Object) (err error) {
 }
 
 // RemoveObjects removes the objects that match the query, ignoring its labels.
-func (d Kubernetes) RemoveObjects(q kube.ObjectQuery) {
-	d.withState(func(k *kubeState) {
+func (d Admin) RemoveObjects(q kube.ObjectQuery) {
+	d.withState(func(k *Cluster) {
 		t := k.findTable(q.Group, q.Resource)
 		if t == nil || t == k.pods || t == k.nodes {
 			return
@@ -138,9 +135,9 @@ func (d Kubernetes) RemoveObjects(q kube.ObjectQuery) {
 }
 
 // Pods returns all pods, by namespace and name.
-func (d Kubernetes) Pods() []kube.Pod {
+func (d Admin) Pods() []kube.Pod {
 	var all []kube.Pod
-	d.withState(func(k *kubeState) {
+	d.withState(func(k *Cluster) {
 		for _, it := range k.pods.items {
 			all = append(all, *it.rec.Pod)
 		}
@@ -149,8 +146,8 @@ func (d Kubernetes) Pods() []kube.Pod {
 }
 
 // Node returns a node, and reports whether the node exists.
-func (d Kubernetes) Node(name string) (node kube.Node, ok bool) {
-	d.withState(func(k *kubeState) {
+func (d Admin) Node(name string) (node kube.Node, ok bool) {
+	d.withState(func(k *Cluster) {
 		if it := k.nodes.findItem("", name); it != nil {
 			node, ok = *it.rec.Node, true
 		}
@@ -159,18 +156,18 @@ func (d Kubernetes) Node(name string) (node kube.Node, ok bool) {
 }
 
 // Cordon cordons a node on behalf of the administrator by. A cordoned node stays unchanged.
-func (d Kubernetes) Cordon(name, by string) {
-	d.withState(func(k *kubeState) { k.cordonAsAdmin(name, by) })
+func (d Admin) Cordon(name, by string) {
+	d.withState(func(k *Cluster) { k.CordonAsAdmin(name, by) })
 }
 
 // Uncordon uncordons a node on behalf of an administrator, regardless of the cordon's owner.
-func (d Kubernetes) Uncordon(name string) {
-	d.withState(func(k *kubeState) { k.uncordonAsAdmin(name) })
+func (d Admin) Uncordon(name string) {
+	d.withState(func(k *Cluster) { k.UncordonAsAdmin(name) })
 }
 
 // ChangeNode changes a node on behalf of another client. change gets a copy of the node, and may change its maps and slices.
-func (d Kubernetes) ChangeNode(name string, change func(*kube.Node)) {
-	d.withState(func(k *kubeState) {
+func (d Admin) ChangeNode(name string, change func(*kube.Node)) {
+	d.withState(func(k *Cluster) {
 		if it := k.nodes.findItem("", name); it != nil {
 			k.setNode(it, func(n *kube.Node) { *n = cloneNode(*n); change(n) })
 		}
@@ -178,8 +175,8 @@ func (d Kubernetes) ChangeNode(name string, change func(*kube.Node)) {
 }
 
 // RemoveNode deletes a Node on behalf of an administrator.
-func (d Kubernetes) RemoveNode(name string) {
-	d.withState(func(k *kubeState) {
+func (d Admin) RemoveNode(name string) {
+	d.withState(func(k *Cluster) {
 		if it := k.nodes.findItem("", name); it != nil {
 			k.deleteNode(it)
 		}
@@ -187,8 +184,8 @@ func (d Kubernetes) RemoveNode(name string) {
 }
 
 // ChangePod changes a pod's labels, annotations, phase or conditions, like a kubelet or operator.
-func (d Kubernetes) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
-	d.withPod(p, func(k *kubeState, it *kubeItem) {
+func (d Admin) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
+	d.withPod(p, func(k *Cluster, it *item) {
 		k.setPod(it, func(p *kube.Pod) {
 			p.Labels, p.Annotations = maps.Clone(p.Labels), maps.Clone(p.Annotations)
 			p.Conditions, p.Containers = slices.Clone(p.Conditions), slices.Clone(p.Containers)
@@ -198,13 +195,13 @@ func (d Kubernetes) ChangePod(p kube.PodRef, change func(*kube.Pod)) {
 }
 
 // RemovePod removes a pod at once, like a forced deletion by another client.
-func (d Kubernetes) RemovePod(p kube.PodRef) {
-	d.withPod(p, func(k *kubeState, it *kubeItem) { k.deletePod(it, 0) })
+func (d Admin) RemovePod(p kube.PodRef) {
+	d.withPod(p, func(k *Cluster, it *item) { k.deletePod(it, 0) })
 }
 
 // SetFinalizers sets a pod's finalizers, which keep the object after the end of its containers. An empty list lets a deleted pod go.
-func (d Kubernetes) SetFinalizers(p kube.PodRef, finalizers ...string) {
-	d.withPod(p, func(k *kubeState, it *kubeItem) {
+func (d Admin) SetFinalizers(p kube.PodRef, finalizers ...string) {
+	d.withPod(p, func(k *Cluster, it *item) {
 		k.setPod(it, func(p *kube.Pod) { p.Finalizers = slices.Clone(finalizers) })
 		if it.ended && len(finalizers) == 0 {
 			k.removeItem(it)
@@ -213,44 +210,44 @@ func (d Kubernetes) SetFinalizers(p kube.PodRef, finalizers ...string) {
 }
 
 // SetPodStopTime sets how long the pod takes to stop after its deletion, up to its grace period. Default: 2 s.
-func (d Kubernetes) SetPodStopTime(p kube.PodRef, takes time.Duration) {
-	d.withPod(p, func(_ *kubeState, it *kubeItem) { it.stopTime = takes })
+func (d Admin) SetPodStopTime(p kube.PodRef, takes time.Duration) {
+	d.withPod(p, func(_ *Cluster, it *item) { it.stopTime = takes })
 }
 
 // Compact ends all watches, and drops all resource versions so far, like a compaction of etcd.
-func (d Kubernetes) Compact() {
-	d.withState(func(k *kubeState) {
+func (d Admin) Compact() {
+	d.withState(func(k *Cluster) {
 		k.version++
 		k.log, k.oldest = nil, k.version
 		k.watchEpoch++
-		k.wakeWatchers()
+		k.WakeWatchers()
 	})
 }
 
 // EndWatches ends all watches, like a restart of the API server. No versions are lost.
-func (d Kubernetes) EndWatches() {
-	d.withState(func(k *kubeState) {
+func (d Admin) EndWatches() {
+	d.withState(func(k *Cluster) {
 		k.watchEpoch++
-		k.wakeWatchers()
+		k.WakeWatchers()
 	})
 }
 
 // StopAPIServer makes the API server unreachable for a time, and ends all watches with an error.
-func (d Kubernetes) StopAPIServer(long time.Duration) {
-	d.withState(func(k *kubeState) {
-		k.downUntil = k.c.now().Add(long)
+func (d Admin) StopAPIServer(long time.Duration) {
+	d.withState(func(k *Cluster) {
+		k.downUntil = k.env.Now().Add(long)
 		k.watchEpoch++
-		k.wakeWatchers()
+		k.WakeWatchers()
 	})
 }
 
 // AllowBudgetOverride permits deletions of the namespace's pods against their disruption budgets. By default, such deletions violate I8.
-func (d Kubernetes) AllowBudgetOverride(namespace string) {
-	d.withState(func(k *kubeState) { k.overrides[namespace] = true })
+func (d Admin) AllowBudgetOverride(namespace string) {
+	d.withState(func(k *Cluster) { k.overrides[namespace] = true })
 }
 
-// nodeOutage reports whether a node is out of service in Kubernetes: cordoned by somebody other than a run, or not ready.
-func (k *kubeState) nodeOutage(name string) (lifecycle.Outage, bool) {
+// NodeOutage reports whether a node is out of service in Kubernetes: cordoned by somebody other than a run, or not ready.
+func (k *Cluster) NodeOutage(name string) (lifecycle.Outage, bool) {
 	it := k.nodes.findItem("", name)
 	if it == nil {
 		return lifecycle.Outage{}, false
@@ -267,6 +264,6 @@ func (k *kubeState) nodeOutage(name string) (lifecycle.Outage, bool) {
 
 // StopKubelet ends a node's kubelet, while the machine and its containers go on. 40 s later, the Node is not ready. Deleted
 // pods on the node do not end. The next boot starts the kubelet again.
-func (d Kubernetes) StopKubelet(name string) {
-	d.withState(func(k *kubeState) { k.handleKubeletStop(k.c.machines[name]) })
+func (d Admin) StopKubelet(name string) {
+	d.withState(func(k *Cluster) { k.HandleKubeletStop(name) })
 }

@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"encoding/json"
@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// Workload describes a controller of pods, for [Kubernetes.AddWorkload].
+// Workload describes a controller of pods, for [Admin.AddWorkload].
 type Workload struct {
 	Kind            string // Deployment, StatefulSet or DaemonSet
 	Namespace, Name string
@@ -35,21 +35,21 @@ const (
 	staticPods  = "Node"
 )
 
-// kubeWorkload is a workload with its pods.
-type kubeWorkload struct {
-	k *kubeState
+// workload is a workload with its pods.
+type workload struct {
+	k *Cluster
 	Workload
 	owner  kube.Owner
-	pods   []*kubeItem          // in the order of their creation
-	byNode map[string]*kubeItem // of a workload with one pod on each node
+	pods   []*item          // in the order of their creation
+	byNode map[string]*item // of a workload with one pod on each node
 	dirty  bool
 	placed int // number of used entries of On
 }
 
-func (s *kubeWorkload) isPerNode() bool { return s.Kind == daemonSet || s.Kind == staticPods }
+func (s *workload) isPerNode() bool { return s.Kind == daemonSet || s.Kind == staticPods }
 
 // addWorkload adds a workload and its objects. The next run of the controllers creates the pods.
-func (k *kubeState) addWorkload(w Workload) *kubeWorkload {
+func (k *Cluster) addWorkload(w Workload) *workload {
 	w.Labels, w.Annotations = maps.Clone(w.Labels), maps.Clone(w.Annotations)
 	if w.Labels == nil {
 		w.Labels = map[string]string{"app": w.Name}
@@ -60,7 +60,7 @@ func (k *kubeState) addWorkload(w Workload) *kubeWorkload {
 	if w.Grace == 0 {
 		w.Grace = 30 * time.Second
 	}
-	s := &kubeWorkload{k: k, Workload: w, byNode: map[string]*kubeItem{}, dirty: true}
+	s := &workload{k: k, Workload: w, byNode: map[string]*item{}, dirty: true}
 	k.workloads = append(k.workloads, s)
 	k.dirty = true
 	if w.Kind == staticPods {
@@ -94,7 +94,7 @@ func (k *kubeState) addWorkload(w Workload) *kubeWorkload {
 }
 
 // removePod removes a pod from the workload's list.
-func (s *kubeWorkload) removePod(it *kubeItem) {
+func (s *workload) removePod(it *item) {
 	if i := slices.Index(s.pods, it); i >= 0 {
 		s.pods = slices.Delete(s.pods, i, i+1)
 	}
@@ -104,7 +104,7 @@ func (s *kubeWorkload) removePod(it *kubeItem) {
 }
 
 // createMissingPods creates the missing pods.
-func (s *kubeWorkload) createMissingPods() {
+func (s *workload) createMissingPods() {
 	switch s.Kind {
 	case daemonSet:
 		for _, n := range s.k.nodes.items {
@@ -114,7 +114,7 @@ func (s *kubeWorkload) createMissingPods() {
 		}
 	case staticPods:
 		for _, n := range s.k.nodes.items {
-			if m := s.k.c.machines[n.name]; s.byNode[n.name] == nil && m != nil && m.node.Role == lifecycle.Master && m.kubelet {
+			if m := s.k.machines[n.name]; s.byNode[n.name] == nil && m != nil && m.Node.Role == lifecycle.Master && m.kubelet {
 				s.byNode[n.name] = s.createPod(s.Name+"-"+n.name, n.name)
 			}
 		}
@@ -141,7 +141,7 @@ func (s *kubeWorkload) createMissingPods() {
 }
 
 // nextPresetNode returns the next node in On, or "".
-func (s *kubeWorkload) nextPresetNode() string {
+func (s *workload) nextPresetNode() string {
 	if s.placed >= len(s.On) {
 		return ""
 	}
@@ -149,7 +149,7 @@ func (s *kubeWorkload) nextPresetNode() string {
 	return s.On[s.placed-1]
 }
 
-func (s *kubeWorkload) createPod(name, node string) *kubeItem {
+func (s *workload) createPod(name, node string) *item {
 	p := kube.Pod{
 		Meta: kube.Meta{Namespace: s.Namespace, Name: name, Labels: s.Labels, Annotations: s.Annotations, Owners: []kube.Owner{s.owner}},
 		Node: node, Phase: kube.Pending, EmptyDirs: s.EmptyDirs, Containers: s.Containers, GracePeriod: s.Grace,
@@ -169,7 +169,7 @@ func (s *kubeWorkload) createPod(name, node string) *kubeItem {
 }
 
 // nextPodSuffix returns a unique suffix for a pod's name.
-func (k *kubeState) nextPodSuffix() string {
+func (k *Cluster) nextPodSuffix() string {
 	const letters = "bcdfghjklmnpqrstvwxz2456789"
 	k.suffixes++
 	h := uint64(k.suffixes) * 0x9e3779b97f4a7c15

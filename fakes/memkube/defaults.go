@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"encoding/json"
@@ -10,13 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// initKubernetes creates the nodes of the masters and workers, and their pods.
-func (c *Cluster) initKubernetes() {
-	k := newKubeState(c)
-	c.kube = k
-	var workers []*Machine
-	for _, m := range c.sortedMachines() {
-		switch m.node.Role {
+// addDefaults creates the nodes of the masters and workers, and their pods.
+func (k *Cluster) addDefaults() {
+	var workers []*machine
+	for _, m := range k.sortedMachines {
+		switch m.Node.Role {
 		case lifecycle.Master:
 			k.masters = append(k.masters, m)
 		case lifecycle.Worker:
@@ -24,7 +22,7 @@ func (c *Cluster) initKubernetes() {
 		}
 	}
 	k.runInstantly(func() {
-		for _, m := range c.sortedMachines() {
+		for _, m := range k.sortedMachines {
 			if m.isKubernetesNode() {
 				k.addNode(m, len(workers) > 0 && m == workers[0])
 			}
@@ -41,11 +39,11 @@ func (c *Cluster) initKubernetes() {
 
 // addNode adds a node with the site's labels. The first worker also gets a taint and an annotation. No kubelet sets these, so
 // they are lost when a deleted node registers again.
-func (k *kubeState) addNode(m *Machine, first bool) {
+func (k *Cluster) addNode(m *machine, first bool) {
 	m.kubelet = true
-	k.uptimes[m.node.Name] = kubeletUptime{from: k.now()}
+	k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
 	k.setNode(k.registerNode(m), func(n *kube.Node) {
-		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", m.node.XName)
+		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", m.Node.XName)
 		n.Conditions = []kube.Condition{{Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status", Since: k.now()}}
 		if first {
 			n.Labels["cps-pm-node"] = "True"
@@ -56,7 +54,7 @@ func (k *kubeState) addNode(m *Machine, first bool) {
 }
 
 // addSystemPods adds the system's pods on each node.
-func (k *kubeState) addSystemPods() {
+func (k *Cluster) addSystemPods() {
 	const system = "kube-system"
 	k.addWorkload(Workload{Kind: daemonSet, Namespace: system, Name: "weave-net", Labels: map[string]string{"name": "weave-net"}})
 	k.addWorkload(Workload{Kind: daemonSet, Namespace: "metallb-system", Name: "cray-metallb-speaker", Labels: map[string]string{"component": "speaker"}})
@@ -70,11 +68,11 @@ func (k *kubeState) addSystemPods() {
 }
 
 // addServices adds a few services. They are small enough to drain one node after the other.
-func (k *kubeState) addServices(n int) {
+func (k *Cluster) addServices(n int) {
 	const services = "services"
 	budget := func(b kube.Budget, name string, labels map[string]string) {
 		b.Meta, b.Selector = kube.Meta{Namespace: services, Name: name}, &kube.Selector{MatchLabels: labels}
-		k.queueBudgetUpdate(k.insertRecord(k.budgets, &kubeRecord{KubeObject: KubeObject{Budget: &b}}))
+		k.queueBudgetUpdate(k.insertRecord(k.budgets, &record{AnyObject: AnyObject{Budget: &b}}))
 	}
 	labels := map[string]string{"app.kubernetes.io/name": "cray-bss"}
 	k.addWorkload(Workload{Kind: deployment, Namespace: services, Name: "cray-bss", Replicas: n, Labels: labels})
@@ -87,15 +85,13 @@ func (k *kubeState) addServices(n int) {
 		Annotations: map[string]string{"kubectl.kubernetes.io/default-container": "etcd"}, Containers: []kube.Container{{
 			Name: "etcd", Image: "artifactory.algol60.net/csm-docker/stable/quay.io/coreos/etcd:v3.5.0"}}})
 	budget(kube.Budget{MaxUnavailable: "1"}, "cray-bos-etcd", labels)
-	if k.c.Release() < CSM16 {
+	if k.cfg.EtcdClusterObjects {
 		k.addObject(k.findTable("etcd.database.coreos.com", "etcdclusters"), kube.Meta{Namespace: services, Name: "cray-bos-etcd"}, map[string]json.RawMessage{
 			"spec":   json.RawMessage(fmt.Sprintf(`{"repository":"quay.io/coreos/etcd","size":%d,"version":"3.5.0"}`, n)),
 			"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
 		})
 	}
-	if k.c.Release() > CSM12 {
-		k.addHooks()
-	}
+	k.addHooks()
 
 	k.addPatroni(services, "cray-smd-postgres", n)
 
@@ -103,16 +99,9 @@ func (k *kubeState) addServices(n int) {
 		`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`)})
 }
 
-// addHooks adds some of the Hook objects of CSM's own workflow for workers.
-func (k *kubeState) addHooks() {
-	hooks := map[string]string{
-		"move-critical-singleton-pods": "before-all", "ensure-pg-pods-are-healthy": "before-each",
-		"wait-for-cfs-after-rebuild": "after-each", "cos-prechecks-for-worker-reboots": "before-each",
-	}
-	if k.c.Release() == CSM14 {
-		delete(hooks, "cos-prechecks-for-worker-reboots")
-		hooks["check-dvs-services"] = "before-each"
-	}
+// addHooks adds the objects of Config.Hooks.
+func (k *Cluster) addHooks() {
+	hooks := k.cfg.Hooks
 	for _, name := range slices.Sorted(maps.Keys(hooks)) {
 		meta := kube.Meta{Namespace: "argo", Name: name, Labels: map[string]string{hooks[name]: "true"}}
 		k.addObject(k.findTable("cray-nls.hpe.com", "hooks"), meta, map[string]json.RawMessage{

@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"encoding/json"
@@ -11,33 +11,33 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// kubeRecord is one version of an object. A kubeRecord is never changed, so that lists, watches and the log can share it.
-type kubeRecord struct {
-	KubeObject
+// record is one version of an object. A record is never changed, so that lists, watches and the log can share it.
+type record struct {
+	AnyObject
 	body map[string]json.RawMessage // of an Object: all fields except apiVersion, kind and metadata
 }
 
-// kubeItem is an object with its current record, and the state of its controllers.
-type kubeItem struct {
-	table           *kubeTable
+// item is an object with its current record, and the state of its controllers.
+type item struct {
+	table           *table
 	namespace, name string
-	rec             *kubeRecord
+	rec             *record
 
-	workload *kubeWorkload // of a pod
+	workload *workload     // of a pod
 	stopTime time.Duration // how long a pod takes to end
 	started  int           // counts the starts of a pod's containers, so that an older timer does nothing
 	ended    bool          // a pod's containers have ended, but the pod has finalizers
 	joining  bool          // a Patroni member that will publish its state soon
 }
 
-// kubeTable has all objects of one kind, sorted by namespace and name.
-type kubeTable struct {
-	KubeResource
-	items []*kubeItem
+// table has all objects of one kind, sorted by namespace and name.
+type table struct {
+	APIResource
+	items []*item
 }
 
-func (t *kubeTable) searchIndex(namespace, name string) (int, bool) {
-	return slices.BinarySearchFunc(t.items, name, func(it *kubeItem, name string) int {
+func (t *table) searchIndex(namespace, name string) (int, bool) {
+	return slices.BinarySearchFunc(t.items, name, func(it *item, name string) int {
 		if n := strings.Compare(it.namespace, namespace); n != 0 {
 			return n
 		}
@@ -46,7 +46,7 @@ func (t *kubeTable) searchIndex(namespace, name string) (int, bool) {
 }
 
 // findItem returns the object of that name, or nil.
-func (t *kubeTable) findItem(namespace, name string) *kubeItem {
+func (t *table) findItem(namespace, name string) *item {
 	if i, ok := t.searchIndex(namespace, name); ok {
 		return t.items[i]
 	}
@@ -54,7 +54,7 @@ func (t *kubeTable) findItem(namespace, name string) *kubeItem {
 }
 
 // inNamespace returns the objects of a namespace; "" means all.
-func (t *kubeTable) inNamespace(namespace string) []*kubeItem {
+func (t *table) inNamespace(namespace string) []*item {
 	if namespace == "" {
 		return t.items
 	}
@@ -63,17 +63,17 @@ func (t *kubeTable) inNamespace(namespace string) []*kubeItem {
 	return t.items[from:to]
 }
 
-// kubeLogEntry is one change of the store.
-type kubeLogEntry struct {
-	table    *kubeTable
-	old, new *kubeRecord
+// logEntry is one change of the store.
+type logEntry struct {
+	table    *table
+	old, new *record
 	version  int64
 }
 
-// kubeLogSize is the number of past changes that a watch can get.
-const kubeLogSize = 8192
+// logSize is the number of past changes that a watch can get.
+const logSize = 8192
 
-func (k *kubeState) findTable(group, resource string) *kubeTable {
+func (k *Cluster) findTable(group, resource string) *table {
 	for _, t := range k.tables {
 		if t.Resource == resource && t.Group == group {
 			return t
@@ -82,14 +82,14 @@ func (k *kubeState) findTable(group, resource string) *kubeTable {
 	return nil
 }
 
-func (k *kubeState) addTable(r KubeResource) *kubeTable {
-	t := &kubeTable{KubeResource: r}
+func (k *Cluster) addTable(r APIResource) *table {
+	t := &table{APIResource: r}
 	k.tables = append(k.tables, t)
 	return t
 }
 
 // objectMeta returns the record's metadata. Change them only before the record is stored.
-func (r *kubeRecord) objectMeta() *kube.Meta {
+func (r *record) objectMeta() *kube.Meta {
 	switch {
 	case r.Node != nil:
 		return &r.Node.Meta
@@ -102,7 +102,7 @@ func (r *kubeRecord) objectMeta() *kube.Meta {
 }
 
 // insertRecord puts a new object into the store.
-func (k *kubeState) insertRecord(t *kubeTable, rec *kubeRecord) *kubeItem {
+func (k *Cluster) insertRecord(t *table, rec *record) *item {
 	rec.Group, rec.Version, rec.Resource = t.Group, t.Version, t.Resource
 	m := rec.objectMeta()
 	if m.UID == "" {
@@ -116,54 +116,54 @@ func (k *kubeState) insertRecord(t *kubeTable, rec *kubeRecord) *kubeItem {
 		k.addObject(k.namespaces, kube.Meta{Name: m.Namespace, Labels: map[string]string{"kubernetes.io/metadata.name": m.Namespace}},
 			map[string]json.RawMessage{"spec": json.RawMessage(`{"finalizers":["kubernetes"]}`), "status": json.RawMessage(`{"phase":"Active"}`)})
 	}
-	it := &kubeItem{table: t, namespace: m.Namespace, name: m.Name}
+	it := &item{table: t, namespace: m.Namespace, name: m.Name}
 	i, _ := t.searchIndex(m.Namespace, m.Name)
 	t.items = slices.Insert(t.items, i, it)
 	k.storeRecord(it, rec)
 	return it
 }
 
-func (k *kubeState) addObject(t *kubeTable, m kube.Meta, body map[string]json.RawMessage) *kubeItem {
-	return k.insertRecord(t, &kubeRecord{KubeObject: KubeObject{Object: &kube.Object{Meta: m}}, body: body})
+func (k *Cluster) addObject(t *table, m kube.Meta, body map[string]json.RawMessage) *item {
+	return k.insertRecord(t, &record{AnyObject: AnyObject{Object: &kube.Object{Meta: m}}, body: body})
 }
 
 // storeRecord replaces the record of an object by rec.
-func (k *kubeState) storeRecord(it *kubeItem, rec *kubeRecord) {
+func (k *Cluster) storeRecord(it *item, rec *record) {
 	old := it.rec
 	k.version++
 	rec.objectMeta().Version = strconv.FormatInt(k.version, 10)
 	it.rec = rec
-	k.appendLog(kubeLogEntry{it.table, old, rec, k.version})
+	k.appendLog(logEntry{it.table, old, rec, k.version})
 	k.notifyControllers(it, old, rec)
 }
 
 // removeItem takes an object out of the store.
-func (k *kubeState) removeItem(it *kubeItem) {
+func (k *Cluster) removeItem(it *item) {
 	i, ok := it.table.searchIndex(it.namespace, it.name)
 	if !ok || it.table.items[i] != it {
 		return
 	}
 	it.table.items = slices.Delete(it.table.items, i, i+1)
 	k.version++
-	k.appendLog(kubeLogEntry{it.table, it.rec, nil, k.version})
+	k.appendLog(logEntry{it.table, it.rec, nil, k.version})
 	k.notifyControllers(it, it.rec, nil)
 }
 
-func (k *kubeState) appendLog(l kubeLogEntry) {
-	if len(k.log) >= 2*kubeLogSize {
-		k.log = append([]kubeLogEntry(nil), k.log[kubeLogSize:]...)
+func (k *Cluster) appendLog(l logEntry) {
+	if len(k.log) >= 2*logSize {
+		k.log = append([]logEntry(nil), k.log[logSize:]...)
 		k.oldest = k.log[0].version - 1
 	}
 	k.log = append(k.log, l)
-	k.wakeWatchers()
+	k.WakeWatchers()
 }
 
 // isStored reports whether the object is still in the store.
-func (k *kubeState) isStored(it *kubeItem) bool {
+func (k *Cluster) isStored(it *item) bool {
 	return it.table.findItem(it.namespace, it.name) == it
 }
 
-func (k *kubeState) setPod(it *kubeItem, change func(*kube.Pod)) {
+func (k *Cluster) setPod(it *item, change func(*kube.Pod)) {
 	p := *it.rec.Pod
 	change(&p)
 	rec := *it.rec
@@ -171,7 +171,7 @@ func (k *kubeState) setPod(it *kubeItem, change func(*kube.Pod)) {
 	k.storeRecord(it, &rec)
 }
 
-func (k *kubeState) setNode(it *kubeItem, change func(*kube.Node)) {
+func (k *Cluster) setNode(it *item, change func(*kube.Node)) {
 	n := *it.rec.Node
 	change(&n)
 	if n.Unschedulable != it.rec.Node.Unschedulable {
@@ -185,7 +185,7 @@ func (k *kubeState) setNode(it *kubeItem, change func(*kube.Node)) {
 	k.storeRecord(it, &rec)
 }
 
-func (k *kubeState) setObject(it *kubeItem, change func(*kubeRecord)) {
+func (k *Cluster) setObject(it *item, change func(*record)) {
 	o, rec := *it.rec.Object, *it.rec
 	rec.Object = &o
 	change(&rec)
@@ -193,7 +193,7 @@ func (k *kubeState) setObject(it *kubeItem, change func(*kubeRecord)) {
 }
 
 // listRecords returns the matching records, sorted. If stale is set, listRecords returns the state before the last change of the kind.
-func (k *kubeState) listRecords(t *kubeTable, namespace, name string, stale bool) ([]*kubeRecord, int64) {
+func (k *Cluster) listRecords(t *table, namespace, name string, stale bool) ([]*record, int64) {
 	if t == k.endpoints {
 		k.renewLeaderRecords()
 	}
@@ -204,10 +204,10 @@ func (k *kubeState) listRecords(t *kubeTable, namespace, name string, stale bool
 	if name != "" && (namespace != "" || !t.Namespaced) {
 		items = nil
 		if it := t.findItem(namespace, name); it != nil {
-			items = []*kubeItem{it}
+			items = []*item{it}
 		}
 	}
-	recs := make([]*kubeRecord, 0, len(items))
+	recs := make([]*record, 0, len(items))
 	for _, it := range items {
 		if name == "" || it.name == name {
 			recs = append(recs, it.rec)
@@ -225,9 +225,9 @@ func (k *kubeState) listRecords(t *kubeTable, namespace, name string, stale bool
 }
 
 // revertInList returns the list as it was before the change.
-func (l kubeLogEntry) revertInList(recs []*kubeRecord, namespace, name string) []*kubeRecord {
+func (l logEntry) revertInList(recs []*record, namespace, name string) []*record {
 	if l.new != nil {
-		recs = slices.DeleteFunc(recs, func(r *kubeRecord) bool { return r == l.new })
+		recs = slices.DeleteFunc(recs, func(r *record) bool { return r == l.new })
 	}
 	if l.old == nil {
 		return recs
@@ -236,7 +236,7 @@ func (l kubeLogEntry) revertInList(recs []*kubeRecord, namespace, name string) [
 	if namespace != "" && m.Namespace != namespace || name != "" && m.Name != name {
 		return recs
 	}
-	i, _ := slices.BinarySearchFunc(recs, m, func(r *kubeRecord, m *kube.Meta) int {
+	i, _ := slices.BinarySearchFunc(recs, m, func(r *record, m *kube.Meta) int {
 		if n := strings.Compare(r.objectMeta().Namespace, m.Namespace); n != 0 {
 			return n
 		}

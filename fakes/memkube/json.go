@@ -1,4 +1,4 @@
-package fakes
+package memkube
 
 import (
 	"encoding/json"
@@ -10,8 +10,8 @@ import (
 )
 
 // copyObject returns the record for a caller. The caller may change the structs, but not the maps in them.
-func (k *kubeState) copyObject(r *kubeRecord) KubeObject {
-	o := r.KubeObject
+func (k *Cluster) copyObject(r *record) AnyObject {
+	o := r.AnyObject
 	switch {
 	case o.Node != nil:
 		n := *o.Node
@@ -31,7 +31,7 @@ func (k *kubeState) copyObject(r *kubeRecord) KubeObject {
 }
 
 // objectJSON returns an object in the form of the API server.
-func (k *kubeState) objectJSON(r *kubeRecord, m kube.Meta) json.RawMessage {
+func (k *Cluster) objectJSON(r *record, m kube.Meta) json.RawMessage {
 	t := k.findTable(r.Group, r.Resource)
 	apiVersion := r.Version
 	if r.Group != "" {
@@ -77,7 +77,7 @@ func toObjectMetaJSON(m kube.Meta) objectMetaJSON {
 }
 
 // parseObject parses an object's JSON, and merges its metadata with those of o.
-func (k *kubeState) parseObject(o kube.Object) (*kubeTable, *kubeRecord, error) {
+func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 	const op = "fakes.Kubernetes.SetObject"
 	var body map[string]json.RawMessage
 	var head struct {
@@ -112,11 +112,11 @@ func (k *kubeState) parseObject(o kube.Object) (*kubeTable, *kubeRecord, error) 
 		delete(body, key)
 	}
 	o.Meta, o.JSON = m, nil
-	return k.tableForKind(head.APIVersion, head.Kind), &kubeRecord{KubeObject: KubeObject{Object: &o}, body: body}, nil
+	return k.tableForKind(head.APIVersion, head.Kind), &record{AnyObject: AnyObject{Object: &o}, body: body}, nil
 }
 
 // tableForKind returns the table of a kind. For a new kind, tableForKind adds a table, like a custom resource definition.
-func (k *kubeState) tableForKind(apiVersion, kind string) *kubeTable {
+func (k *Cluster) tableForKind(apiVersion, kind string) *table {
 	group, version, ok := strings.Cut(apiVersion, "/")
 	if !ok {
 		group, version = "", apiVersion
@@ -126,5 +126,5 @@ func (k *kubeState) tableForKind(apiVersion, kind string) *kubeTable {
 			return t
 		}
 	}
-	return k.addTable(KubeResource{group, version, strings.ToLower(kind) + "s", kind, true, nil})
+	return k.addTable(APIResource{group, version, strings.ToLower(kind) + "s", kind, true, nil})
 }

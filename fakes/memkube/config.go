@@ -1,0 +1,60 @@
+// Package memkube simulates the Kubernetes part of a fakes.Cluster: the API server's store, the
+// controllers, the scheduler, the kubelets and Patroni. Tests get an [Admin] from
+// fakes.Cluster.Kubernetes, and HTTP servers get a [Store] from fakes.Cluster.KubeStore. The
+// documentation of package fakes describes the behavior and its limits.
+package memkube
+
+import (
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/kube"
+)
+
+// The operations of the API's calls. To inject faults, use fakes.KubeRead and the like.
+const (
+	OpRead         = "kube.read"
+	OpWatch        = "kube.watch"
+	OpEvict        = "kube.evict"
+	OpDeletePod    = "kube.delete-pod"
+	OpPatchNode    = "kube.patch-node"
+	OpDeleteNode   = "kube.delete-node"
+	OpCreateObject = "kube.create-object"
+	OpDeleteObject = "kube.delete-object"
+)
+
+// Config describes a new [Cluster].
+type Config struct {
+	// Machines are all machines, sorted by name. The masters and workers become nodes.
+	Machines []Machine
+	// EvictTime is the time that the API server needs to answer an eviction.
+	EvictTime time.Duration
+	// EtcdClusterObjects gives the etcd in pods an EtcdCluster object.
+	EtcdClusterObjects bool
+	// Hooks are the Hook objects: name -> label.
+	Hooks map[string]string
+	// OnUncordon is called before a run uncordons a node. Required.
+	OnUncordon func(run string, node kube.Node)
+}
+
+// Machine is the machine below a node. Both functions are required, and run with the lock held.
+type Machine struct {
+	Node        lifecycle.Node
+	State       func() MachineState
+	OnNodeReady func() // called when the node becomes ready after a boot
+}
+
+// MachineState is the current state of a [Machine].
+type MachineState struct {
+	PoweredOn bool
+	Up        bool // the operating system answers
+	Boots     int  // changes with each boot
+	BootID    string
+}
+
+// machine is a Machine with the state of its kubelet.
+type machine struct {
+	Machine
+	kubelet      bool // the kubelet runs, and its node is registered
+	kubeletEpoch int  // counts the kubelet's stops and starts, so that an older timer does nothing
+}
