@@ -7,10 +7,11 @@ import (
 
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
 // exampleSession is a session on a cluster in memory, whose nodes boot within milliseconds.
-func exampleSession() (crus.Session, *fakes.Compute) {
+func exampleSession() (crus.Session, *memcompute.Admin) {
 	world := fakes.New(fakes.Layout{Compute: 5, POST: time.Millisecond, Boot: time.Millisecond, Pace: 10_000})
 	compute := world.Compute()
 	compute.CreateGroup("to-upgrade", compute.Nodes()...)

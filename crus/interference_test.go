@@ -13,7 +13,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
 // hookedBoot replaces those methods of a boot service whose functions are set.
@@ -96,7 +96,7 @@ func TestThirdAttemptResumesTheNode(t *testing.T) {
 			c.Drain(x, reason)
 			return b.Boot.Start(ctx, id, template, nodes)
 		}
-		c.SetBootFault(x, fakes.NotConfigured)
+		c.SetBootFault(x, memcompute.NotConfigured)
 		for range 2 {
 			requireFailed(t, c.runSession(), x)
 			c.CreateGroup("failed")
@@ -214,7 +214,7 @@ func TestOperatorRequestsAreSafeAtAnyTime(t *testing.T) {
 					require.Empty(t, slices.Concat(c.outOfServiceNodes(), c.KilledJobs(), c.Group("failed"), c.Group("upgrading")))
 					if action == "pause" {
 						require.NoError(t, status.Err())
-						requireUpgraded(t, c.Compute)
+						requireUpgraded(t, c.Admin)
 					}
 				})
 			})

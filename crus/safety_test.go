@@ -20,12 +20,13 @@ import (
 	"github.com/ncnkit/lifecycle/crus/hsm"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 	"github.com/ncnkit/lifecycle/job"
 )
 
 // scenario is a session with default settings on a cluster in memory.
 type scenario struct {
-	*fakes.Compute
+	*memcompute.Admin
 	t     *testing.T
 	w     *fakes.Cluster
 	s     crus.Session
@@ -106,7 +107,7 @@ func TestBadImageDoesNotTakeTheWholeMachine(t *testing.T) {
 	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
 		c.KeepBusy(time.Hour)
 		for _, x := range c.nodes {
-			c.SetBootFault(x, fakes.NeverBoots)
+			c.SetBootFault(x, memcompute.NeverBoots)
 		}
 		err := c.runSession()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
@@ -171,8 +172,8 @@ func TestBOSSessionDeleted(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
 		c.KeepBusy(time.Hour)
 		c.afterFirstStart(18*time.Second, func() {
-			all, _ := c.w.ListBootSessions(context.Background())
-			require.NoError(t, c.w.DeleteBootSession(context.Background(), all[0].Name))
+			all, _ := c.w.ComputeStore().ListBootSessions(context.Background())
+			require.NoError(t, c.w.ComputeStore().DeleteBootSession(context.Background(), all[0].Name))
 		})
 		require.NoError(t, c.runSession())
 		require.Equal(t, 1, c.BootCount(c.nodes[0]))
@@ -296,7 +297,7 @@ func TestOtherImageIsNoSuccess(t *testing.T) {
 		x := c.nodes[0]
 		c.CreateTemplate("old", "to-upgrade")
 		c.SetBootTime(c.nodes[1], time.Hour)
-		c.afterFirstStart(2*time.Minute, func() { _, _ = c.w.StartBoot(context.Background(), "by-hand", "old", x) })
+		c.afterFirstStart(2*time.Minute, func() { _, _ = c.w.ComputeStore().StartBoot(context.Background(), "by-hand", "old", x) })
 		time.AfterFunc(40*time.Minute, func() { c.resumeNodes(x) })
 		requireFailed(t, c.runSession(), x)
 		require.Equal(t, "old", c.Image(x))
@@ -324,9 +325,9 @@ func (g exclusiveGroups) Add(ctx context.Context, label string, nodes []string) 
 func TestExclusiveGroups(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.s.Groups = exclusiveGroups{c.s.Groups}
-		c.SetBootFault(c.nodes[0], fakes.NotConfigured)
+		c.SetBootFault(c.nodes[0], memcompute.NotConfigured)
 		requireFailed(t, c.runSession(), c.nodes[0])
-		requireUpgraded(t, c.Compute, c.nodes[0])
+		requireUpgraded(t, c.Admin, c.nodes[0])
 	})
 }
 
@@ -337,7 +338,7 @@ func TestOutageBlamesNoNode(t *testing.T) {
 			c.s.DrainTimeout, c.s.ReadyTimeout = 5*time.Minute, 5*time.Minute
 			time.AfterFunc(time.Duration(minute)*time.Minute+time.Second, func() { c.KillSlurm(45 * time.Minute) })
 			require.NoError(t, c.runSession(), "minute %d", minute)
-			requireUpgraded(t, c.Compute)
+			requireUpgraded(t, c.Admin)
 		})
 	}
 }
@@ -355,7 +356,7 @@ func TestPauseReturnsDrainingNodesToService(t *testing.T) {
 		require.NoError(t, jobs.Continue(t.Context(), id))
 		status, err := jobs.Wait(t.Context(), id)
 		require.NoError(t, errors.Join(err, status.Err()))
-		requireUpgraded(t, c.Compute)
+		requireUpgraded(t, c.Admin)
 	})
 }
 
@@ -363,7 +364,7 @@ func TestPauseReturnsDrainingNodesToService(t *testing.T) {
 func TestContinueAfterAHalt(t *testing.T) {
 	runScenario(t, 4, 2, func(t *testing.T, c *scenario) {
 		c.s.MaxFailed = 1
-		c.SetBootFault(c.nodes[0], fakes.NotConfigured)
+		c.SetBootFault(c.nodes[0], memcompute.NotConfigured)
 		c.RunJobs(c.nodes[3], 5*time.Hour)
 		jobs, id := c.submitToService()
 		status, err := jobs.Wait(t.Context(), id)
@@ -391,7 +392,7 @@ func TestLimitsOfDrainingAndBooting(t *testing.T) {
 		s.Groups = nil
 		require.NoError(t, runSession(t, w, s))
 		require.Equal(t, 5+2, c.MaxUnavailable())
-		sessions, err := w.ListBootSessions(t.Context())
+		sessions, err := w.ComputeStore().ListBootSessions(t.Context())
 		require.NoError(t, err)
 		for _, b := range sessions {
 			require.LessOrEqual(t, strings.Count(b.Limit, "x"), 2)

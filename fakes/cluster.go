@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/etcd"
 	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
 	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 	"github.com/ncnkit/lifecycle/fakes/memetcd"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/journal"
@@ -66,7 +67,7 @@ type Cluster struct {
 	etcd               *memetcd.Cluster
 	initialEtcdMembers []etcd.Member // of the masters, in the beginning
 	ceph               cephCluster
-	compute            *computeState
+	compute            *memcompute.Cluster
 	objects            map[string]storedObject
 	faults             []*fault
 	writeCalls         []Call
@@ -164,7 +165,7 @@ func New(layout Layout) *Cluster {
 	}
 	c.seedGlobalBootData(nodes)
 	c.initEtcd()
-	c.compute = newComputeState(c, layout.Compute)
+	c.initCompute()
 	c.initKubernetes()
 	c.addProjector()
 	return c

@@ -1,219 +1,79 @@
 package fakes
 
 import (
-	"fmt"
-	"slices"
-	"time"
+	"io"
 
-	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/power"
+	"github.com/ncnkit/lifecycle/crus"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
-// Compute controls the compute nodes of a cluster (see [Layout.Compute]), with the actions of administrators and with faults.
-// The methods are safe for concurrent use.
-type Compute struct{ c *Cluster }
-
-// Compute returns the cluster's compute nodes.
-func (c *Cluster) Compute() *Compute { return &Compute{c} }
-
-// computeState has the compute nodes, and their state in HSM, BOS and Slurm.
-type computeState struct {
-	nodes  []*computeNode
-	byID   map[string]*computeNode // by xname
-	byName map[string]*computeNode // by the name in Slurm
-
-	groups          map[string][]string // label -> xnames
-	templates       map[string][]string // name -> labels of the template's groups
-	sessions        map[string]*bosSession
-	templateErrors  map[string]string // by template: why BOS rejects it
-	bosStalledUntil time.Time         // the operators of BOS do not run until this time
-
-	jobLength      time.Duration // duration of the jobs that run on all available nodes
-	killedJobs     []string      // jobs killed by a reboot
-	unavailable    int           // nodes that are out of service for an upgrade
-	maxUnavailable int           // maximum of unavailable
-	slurmDownUntil time.Time     // slurmctld does not answer until this time
-}
-
-// computeNode is a diskless node.
-type computeNode struct {
-	c     *Cluster
-	xname string
-	nid   int
-	name  string // in Slurm
-	up    bool   // slurmd runs
-	boots int
-	since time.Time // start of the running system
-	image string    // template of the last boot
-	fault string    // fault of the next boots
-
-	boot    power.Boot // the BMC's boot override
-	booting bool       // turned on by its BMC, and not up yet
-
-	bootTime time.Duration // from the boot script until the node is up
-
-	slurm slurmNode
-	bos   BOSComponent
-}
-
-// Faults for [Compute.SetBootFault].
+// Operations on the boot orchestration service. Call.Host is empty, because each operation is for many nodes.
 const (
-	NeverBoots           = "never boots"
-	NotConfigured        = "is not configured"    // the node boots, but BOS reports a failure
-	NeverRegisters       = "never registers"      // the node boots, but does not register with Slurm
-	IgnoresReboot        = "ignores the reboot"   // BOS reports success, but the node did not reboot
-	disabledInHSM        = "is disabled in HSM"   // BOS leaves the node out
-	slurmSaveDelay       = 5 * time.Second        // a killed slurmctld loses changes of this time
-	slurmNoResponseDelay = 100 * time.Second      // after which slurmctld shows a node as not responding
-	slurmTimeout         = 300 * time.Second      // after which such a node is down
-	slurmPingDelay       = 900 * time.Millisecond // until a resumed node answers
-	bosPollInterval      = 15 * time.Second
-	bosRetryLimit        = time.Hour // 3 attempts of 20 minutes
-	computeConfigureTime = time.Minute
-	computeShutdown      = 30 * time.Second
+	BOSRead   Op = memcompute.OpBOSRead
+	BOSStart  Op = memcompute.OpBOSStart
+	BOSChange Op = memcompute.OpBOSChange // deletes a session, or disables a component
 )
 
-func newComputeState(c *Cluster, count int) *computeState {
-	w := &computeState{byID: map[string]*computeNode{}, byName: map[string]*computeNode{}, groups: map[string][]string{},
-		templates: map[string][]string{}, sessions: map[string]*bosSession{}, templateErrors: map[string]string{}}
-	for i := range count {
-		n := &computeNode{c: c, nid: i + 1, up: true, since: c.clock.Now().Add(-24 * time.Hour).Truncate(time.Second), image: "the first image",
-			xname: fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2)}
-		n.name, n.bootTime = fmt.Sprintf("nid%06d", n.nid), c.layout.Boot
-		n.bos = BOSComponent{ID: n.xname}
-		n.bos.Status.Status = "stable"
-		n.slurm.booted = n.since
-		w.nodes = append(w.nodes, n)
-		w.byID[n.xname], w.byName[n.name] = n, n
-	}
-	return w
+// Operations on Slurm. Call.Host is empty, because each operation is for many nodes.
+const (
+	SlurmRead   Op = memcompute.OpSlurmRead
+	SlurmUpdate Op = memcompute.OpSlurmUpdate
+)
+
+// Operations on the groups of the hardware state manager. Call.Name is the label.
+const (
+	GroupRead   Op = memcompute.OpGroupRead
+	GroupChange Op = memcompute.OpGroupChange
+)
+
+// The names of the commands that run scontrol, by package crus/slurm.
+const (
+	scontrolShow   = "slurm.show"
+	scontrolUpdate = "slurm.update"
+	squeueJobs     = "slurm.jobs"
+)
+
+// Compute returns the actions on the cluster's compute nodes: see [Layout].Compute.
+func (c *Cluster) Compute() *memcompute.Admin { return c.compute.Admin() }
+
+// ComputeStore returns the records of BOS and the groups of HSM, for HTTP servers.
+func (c *Cluster) ComputeStore() memcompute.Store { return c.compute.Store() }
+
+// BOS returns the cluster's boot orchestration service, which is safe for concurrent use. A reboot takes the times in [Layout],
+// and up to a minute more until BOS notices the end.
+func (c *Cluster) BOS() crus.Boot { return c.compute.BOS() }
+
+// Slurm returns the cluster's workload manager, which is safe for concurrent use.
+//
+// The fake has the observed behavior of Slurm 22.05.8 with its defaults: a node is down after a reboot, and keeps its drain;
+// a resumed node does not respond for a moment;
+// an update of several nodes changes the possible ones; a killed slurmctld loses the last changes.
+func (c *Cluster) Slurm() crus.WLM { return c.compute.Slurm() }
+
+// Groups returns the groups in HSM, which are safe for concurrent use. Like the real service, HSM changes one node at a time,
+// so an error may leave some of several nodes changed.
+func (c *Cluster) Groups() crus.Groups { return c.compute.Groups() }
+
+// Scontrol simulates the command scontrol, version 22.05: `--version`, `-a -o show node [LIST]` and `update NodeName=LIST State=… Reason=…`,
+// where LIST has names separated by commas. SSH servers use Scontrol.
+func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.c.clock.RunDueTimers()
+	return m.c.compute.RunScontrol(args, stdout, stderr)
 }
 
-// stopSystem ends the node's system and job.
-func (n *computeNode) stopSystem() {
-	if job := n.slurm.job; job != "" {
-		n.c.compute.killedJobs = append(n.c.compute.killedJobs, job)
-		n.c.addViolation("I8", "the job %s was ended by a reboot of %s", job, n.xname)
-		n.slurm.job = ""
-	}
-	n.up = false
-	n.boots++
-	n.scheduleNotResponding()
+// Squeue simulates `squeue --format=%N --nodelist=LIST` for jobs in any state. SSH servers use Squeue.
+func (m *Machine) Squeue(list string, stdout, stderr io.Writer) (status int) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.c.clock.RunDueTimers()
+	return m.c.compute.RunSqueue(list, stdout, stderr)
 }
 
-// finishBoot completes a boot.
-func (n *computeNode) finishBoot(since time.Time) {
-	n.up, n.since = true, since.Truncate(time.Second)
-	n.boots++
-	if n.fault != NeverRegisters {
-		n.registerAfterBoot()
-	}
-}
-
-// withState calls f with the lock held.
-func (w *Compute) withState(f func(*computeState)) {
-	w.c.mu.Lock()
-	defer w.c.mu.Unlock()
-	w.c.clock.RunDueTimers()
-	f(w.c.compute)
-}
-
-// withNode calls f with the node of that xname; [Cluster.Check] reports an unknown xname.
-func (w *Compute) withNode(xname string, f func(*computeNode)) {
-	w.withState(func(all *computeState) {
-		n := all.byID[xname]
-		if n == nil {
-			w.c.addViolation("the test", "there is no compute node %s", xname)
-			return
-		}
-		f(n)
-	})
-}
-
-// Nodes returns the xnames of all compute nodes.
-func (w *Compute) Nodes() (xnames []string) {
-	w.withState(func(all *computeState) {
-		for _, n := range all.nodes {
-			xnames = append(xnames, n.xname)
-		}
-	})
-	return xnames
-}
-
-// Image returns the template of the node's last boot.
-func (w *Compute) Image(xname string) (image string) {
-	w.withNode(xname, func(n *computeNode) { image = n.image })
-	return image
-}
-
-// BootCount returns how many times the node was booted.
-func (w *Compute) BootCount(xname string) (boots int) {
-	w.withNode(xname, func(n *computeNode) { boots = n.boots / 2 })
-	return boots
-}
-
-// SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured], [NeverRegisters] or [IgnoresReboot]. An empty fault repairs the node.
-func (w *Compute) SetBootFault(xname, how string) {
-	w.withNode(xname, func(n *computeNode) { n.fault = how })
-}
-
-// SetBootTime sets how long a node takes from the boot script until the node is up. Default: [Layout].Boot.
-func (w *Compute) SetBootTime(xname string, d time.Duration) {
-	w.withNode(xname, func(n *computeNode) { n.bootTime = d })
-}
-
-// Disable marks the node as disabled in HSM, so that BOS leaves it out.
-func (w *Compute) Disable(xname string) { w.SetBootFault(xname, disabledInHSM) }
-
-// PowerOff turns a node off, also during a job.
-func (w *Compute) PowerOff(xname string) {
-	w.withNode(xname, func(n *computeNode) { n.slurm.job = ""; n.stopSystem() })
-}
-
-// CreateGroup creates a group in HSM, or replaces its members.
-func (w *Compute) CreateGroup(label string, xnames ...string) {
-	w.withState(func(all *computeState) { all.groups[label] = slices.Clone(xnames) })
-}
-
-// Group returns the members of a group, sorted.
-func (w *Compute) Group(label string) (xnames []string) {
-	w.withState(func(all *computeState) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
-	return xnames
-}
-
-// CreateTemplate creates a session template in BOS for the nodes of these groups.
-func (w *Compute) CreateTemplate(name string, groups ...string) {
-	w.withState(func(all *computeState) { all.templates[name] = groups })
-}
-
-// BreakTemplate makes BOS report a template as invalid with the message why, and refuse sessions with it.
-func (w *Compute) BreakTemplate(name, why string) {
-	w.withState(func(all *computeState) { all.templateErrors[name] = why })
-}
-
-// StallBOS stops the operators of BOS for a time: new sessions stay pending.
-func (w *Compute) StallBOS(d time.Duration) {
-	w.withState(func(all *computeState) { all.bosStalledUntil = w.c.clock.Now().Add(d) })
-}
-
-// BootSessionCount returns the number of sessions in BOS.
-func (w *Compute) BootSessionCount() (count int) {
-	w.withState(func(all *computeState) { count = len(all.sessions) })
-	return count
-}
-
-// KilledJobs returns the IDs of the jobs that a reboot has killed.
-func (w *Compute) KilledJobs() (jobs []string) {
-	w.withState(func(all *computeState) { jobs = slices.Clone(all.killedJobs) })
-	return jobs
-}
-
-// MaxUnavailable returns the maximum number of nodes that were drained for upgrades at the same time.
-func (w *Compute) MaxUnavailable() (most int) {
-	w.withState(func(all *computeState) { most = all.maxUnavailable })
-	return most
-}
-
-func (w *computeState) unknownNodeError(xname string) error {
-	return lifecycle.Errorf(lifecycle.NotFound, "fakes.Compute", xname, "there is no such compute node")
+// initCompute creates the compute nodes.
+func (c *Cluster) initCompute() {
+	l := c.layout
+	cfg := memcompute.Config{Nodes: l.Compute, POST: l.POST, Boot: l.Boot, PowerDelay: l.PowerDelay, BSS: c.bss}
+	c.compute = memcompute.New(c.newModelEnv(), cfg)
 }

@@ -69,7 +69,7 @@
 // does not start a new configuration. The projection service (CPS) has only the node, name and state of its pods
 // ([Cluster.CPS]). Registries have all images, except those of [Cluster.RefuseImage]. The health checks of nodes always pass,
 // except those of [Cluster.FailTest] ([Cluster.Goss]). Only packages that were installed here are known, and they are not
-// unpacked. The hardware state manager (HSM) keeps locks and reservations ([Cluster.LockBMC]), groups ([Compute.CreateGroup]),
+// unpacked. The hardware state manager (HSM) keeps locks and reservations ([Cluster.LockBMC]), groups ([memcompute.Admin.CreateGroup]),
 // but no states of components. Like real ones, BMCs ignore these locks. [Cluster.Power] does not check the BMCs' passwords
 // ([Cluster.SetBMCCredential]).
 //

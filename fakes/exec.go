@@ -177,11 +177,11 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 	case "ncn.authorize":
 		m.addAuthorizedKey(cmd.Args[0])
 	case squeueJobs:
-		if status := c.runSqueue(cmd.Args[0], stdout, stderr); status != 0 {
+		if status := c.compute.RunSqueue(cmd.Args[0], stdout, stderr); status != 0 {
 			return &exitError{status}
 		}
 	case scontrolShow, scontrolUpdate:
-		if status := c.runScontrol(cmd.Args, stdout, stderr); status != 0 {
+		if status := c.compute.RunScontrol(cmd.Args, stdout, stderr); status != 0 {
 			return &exitError{status}
 		}
 	case "maintenance-status":

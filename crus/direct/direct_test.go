@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus/direct"
 	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -58,9 +59,9 @@ func TestSession(t *testing.T) {
 		c := w.Compute()
 		nodes := c.Nodes()
 		c.KeepBusy(10 * time.Minute)
-		c.SetBootFault(nodes[1], fakes.NeverBoots)
-		c.SetBootFault(nodes[4], fakes.NeverRegisters)
-		c.SetBootFault(nodes[8], fakes.IgnoresReboot)
+		c.SetBootFault(nodes[1], memcompute.NeverBoots)
+		c.SetBootFault(nodes[4], memcompute.NeverRegisters)
+		c.SetBootFault(nodes[8], memcompute.IgnoresReboot)
 		b := direct.New(newTestConfig(w))
 		s.Boot = b
 		s.MaxFailed = 4

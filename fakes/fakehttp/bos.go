@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
 // routeBOS serves the part of the boot orchestration service that reboots nodes (Cray-HPE/bos, version 2 of its API): templates
@@ -61,7 +61,7 @@ type bootSet struct {
 }
 
 func (s *server) handleGetBOSTemplate(w http.ResponseWriter, r *http.Request) {
-	groups, _, err := s.Cluster.BootTemplate(r.Context(), r.PathValue("name"))
+	groups, _, err := s.Cluster.ComputeStore().BootTemplate(r.Context(), r.PathValue("name"))
 	if err != nil {
 		writeBOSError(w, err)
 		return
@@ -102,7 +102,7 @@ func (s *server) handleCreateBOSSession(w http.ResponseWriter, r *http.Request) 
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates the operation reboot only")
 		return
 	}
-	session, err := s.Cluster.StartBoot(r.Context(), body.Name, body.Template, body.Limit)
+	session, err := s.Cluster.ComputeStore().StartBoot(r.Context(), body.Name, body.Template, body.Limit)
 	if err != nil {
 		writeBOSError(w, err)
 		return
@@ -121,13 +121,13 @@ func writeBOSResult(w http.ResponseWriter, v any, err error) {
 
 // handleValidateBOSTemplate answers 200 for an invalid template too.
 func (s *server) handleValidateBOSTemplate(w http.ResponseWriter, r *http.Request) {
-	_, verdict, err := s.Cluster.BootTemplate(r.Context(), r.PathValue("name"))
+	_, verdict, err := s.Cluster.ComputeStore().BootTemplate(r.Context(), r.PathValue("name"))
 	writeBOSResult(w, verdict, err)
 }
 
 func (s *server) handleGetBOSSession(w http.ResponseWriter, r *http.Request) {
-	all, err := s.Cluster.ListBootSessions(r.Context())
-	if i := slices.IndexFunc(all, func(b fakes.BOSSession) bool { return b.Name == r.PathValue("name") }); i >= 0 {
+	all, err := s.Cluster.ComputeStore().ListBootSessions(r.Context())
+	if i := slices.IndexFunc(all, func(b memcompute.BOSSession) bool { return b.Name == r.PathValue("name") }); i >= 0 {
 		writeBOSResult(w, all[i], err)
 		return
 	}
@@ -135,15 +135,15 @@ func (s *server) handleGetBOSSession(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleListBOSSessions(w http.ResponseWriter, r *http.Request) {
-	all, err := s.Cluster.ListBootSessions(r.Context())
+	all, err := s.Cluster.ComputeStore().ListBootSessions(r.Context())
 	if status := r.URL.Query().Get("status"); status != "" {
-		all = slices.DeleteFunc(all, func(b fakes.BOSSession) bool { return b.Status.Status != status })
+		all = slices.DeleteFunc(all, func(b memcompute.BOSSession) bool { return b.Status.Status != status })
 	}
-	writeBOSResult(w, append([]fakes.BOSSession{}, all...), err)
+	writeBOSResult(w, append([]memcompute.BOSSession{}, all...), err)
 }
 
 func (s *server) handleDeleteBOSSession(w http.ResponseWriter, r *http.Request) {
-	if err := s.Cluster.DeleteBootSession(r.Context(), r.PathValue("name")); err != nil {
+	if err := s.Cluster.ComputeStore().DeleteBootSession(r.Context(), r.PathValue("name")); err != nil {
 		writeBOSError(w, err)
 		return
 	}
@@ -151,15 +151,15 @@ func (s *server) handleDeleteBOSSession(w http.ResponseWriter, r *http.Request) 
 }
 
 func (s *server) handleListBOSComponents(w http.ResponseWriter, r *http.Request) {
-	nodes, err := s.Cluster.BootComponents(r.Context(), strings.Split(r.URL.Query().Get("ids"), ","))
-	writeBOSResult(w, append([]fakes.BOSComponent{}, nodes...), err)
+	nodes, err := s.Cluster.ComputeStore().BootComponents(r.Context(), strings.Split(r.URL.Query().Get("ids"), ","))
+	writeBOSResult(w, append([]memcompute.BOSComponent{}, nodes...), err)
 }
 
 func (s *server) handleDisableBOSComponent(w http.ResponseWriter, r *http.Request) {
-	patch := fakes.BOSComponent{ID: r.PathValue("xname"), Enabled: true}
+	patch := memcompute.BOSComponent{ID: r.PathValue("xname"), Enabled: true}
 	if err := json.NewDecoder(r.Body).Decode(&patch); err != nil || patch.Enabled {
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates enabled: false only")
 		return
 	}
-	writeBOSResult(w, patch, s.Cluster.DisableBootComponent(r.Context(), patch.ID, patch.Error))
+	writeBOSResult(w, patch, s.Cluster.ComputeStore().DisableBootComponent(r.Context(), patch.ID, patch.Error))
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus/slurm"
 	"github.com/ncnkit/lifecycle/fakes"
 	"github.com/ncnkit/lifecycle/fakes/fakehttp"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
 // crusTransportVariants returns the transports of a CRUS session: in memory, and the HTTP adapters with scontrol on a node.
@@ -64,7 +65,7 @@ func TestSessionOverTheWire(t *testing.T) {
 		s.Spec = crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 2, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm"}
 		c := w.Compute()
 		c.KeepBusy(10 * time.Minute)
-		c.SetBootFault(site.Nodes[1], fakes.NotConfigured)
+		c.SetBootFault(site.Nodes[1], memcompute.NotConfigured)
 		w.LoseReply(fakes.Match{Op: fakes.BOSStart})
 		w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 3})
 		w.LoseReply(fakes.Exec.Command(slurm.Update).Times(2))

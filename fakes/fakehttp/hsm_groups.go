@@ -77,7 +77,7 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	label := r.PathValue("label")
-	if err := s.Cluster.ChangeGroup(r.Context(), label, member.ID, true); err != nil {
+	if err := s.Cluster.ComputeStore().ChangeGroup(r.Context(), label, member.ID, true); err != nil {
 		writeGroupError(w, err)
 		return
 	}
@@ -85,7 +85,7 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleRemoveGroupMember(w http.ResponseWriter, r *http.Request) {
-	if err := s.Cluster.ChangeGroup(r.Context(), r.PathValue("label"), r.PathValue("xname"), false); err != nil {
+	if err := s.Cluster.ComputeStore().ChangeGroup(r.Context(), r.PathValue("label"), r.PathValue("xname"), false); err != nil {
 		writeGroupError(w, err)
 		return
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/ncnkit/lifecycle/crus"
 	"github.com/ncnkit/lifecycle/examples/server/api"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/maintenance"
@@ -249,7 +250,7 @@ func setUpPageScenes(t *testing.T) (embeddedServer, scenes) {
 		"half of the compute nodes": func() {
 			e.createComputeGroups()
 			for _, i := range []int{77, 310} {
-				e.world.Compute().SetBootFault(e.world.Compute().Nodes()[i], fakes.NotConfigured)
+				e.world.Compute().SetBootFault(e.world.Compute().Nodes()[i], memcompute.NotConfigured)
 			}
 			submit(crus.Spec{
 				StartingLabel: "starting", UpgradingLabel: "upgrading", FailedLabel: "failed",

@@ -12,7 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/crus"
-	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/memcompute"
 )
 
 var (
@@ -41,7 +41,7 @@ func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended
 	const key = "upgrade"
 	c, ok := r.changes[key]
 	if !ok {
-		nodes.SetBootFault(nodes.Nodes()[3], fakes.NotConfigured)
+		nodes.SetBootFault(nodes.Nodes()[3], memcompute.NotConfigured)
 		c.reply = r.sendRequest(r.admin, "POST", "/apis/crus/session", readCRUSSample(t, sampleBody))
 		if r.changes == nil {
 			r.changes = map[string]nodeChange{}
@@ -80,7 +80,7 @@ func crusRows() map[string]rowCheck {
 			require.Contains(t, ended.Messages, text)
 		}
 	}
-	all := func(f func(t require.TestingT, r *serverFixture, c *fakes.Compute, ended crus.Status)) rowCheck {
+	all := func(f func(t require.TestingT, r *serverFixture, c *memcompute.Admin, ended crus.Status)) rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
 			_, ended := r.runCRUSUpgrade(t)
 			f(t, r, r.lab.Cluster().Compute(), ended)
@@ -109,36 +109,36 @@ func crusRows() map[string]rowCheck {
 		}
 	}
 	rows := map[string]rowCheck{
-		"procedure | divide the set into groups by step size": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, ended crus.Status) {
+		"procedure | divide the set into groups by step size": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
 			require.Equal(t, 30, ended.UpgradeStepSize)
 			require.Contains(t, ended.Messages, "Quiesce requested in step 1: moving to QUIESCING", "40 nodes are two steps")
 			require.NotContains(t, ended.Messages, "Quiesce requested in step 2: moving to QUIESCING")
 		}),
 		"procedure | quiesce by the workload manager": said("All nodes quiesced in step 1: moving to QUIESCED"),
-		"procedure | take out of service": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
+		"procedure | take out of service": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
 			require.Equal(t, 30, c.MaxUnavailable())
 		}),
-		"procedure | BOS reboot with the template": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
+		"procedure | BOS reboot with the template": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
 			for _, x := range c.Nodes() {
 				require.Equal(t, "my-bos-session-template", c.Image(x))
 			}
 		}),
-		"procedure | put back into service": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
+		"procedure | put back into service": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
 			for _, x := range c.Nodes() {
 				if state, _ := c.State(x); !slices.Contains(c.Group("nodes-that-failed"), x) {
 					require.NotContains(t, state, "+", x)
 				}
 			}
 		}),
-		"procedure | each group ends before the next begins": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, ended crus.Status) {
+		"procedure | each group ends before the next begins": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
 			require.Equal(t, 30, c.MaxUnavailable())
 			require.Less(t, slices.Index(ended.Messages, "Began the boot session for step 0: moving to BOOTING"),
 				slices.Index(ended.Messages, "Quiesce requested in step 1: moving to QUIESCING"))
 		}),
-		"procedure | list of in-progress and completed": all(func(t require.TestingT, r *serverFixture, _ *fakes.Compute, ended crus.Status) {
+		"procedure | list of in-progress and completed": all(func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, ended crus.Status) {
 			require.Contains(t, r.sendRequest(r.read, "GET", "/session", "").body, ended.UpgradeID)
 		}),
-		"procedure | HSM groups viewed and modified": all(func(t require.TestingT, _ *serverFixture, c *fakes.Compute, _ crus.Status) {
+		"procedure | HSM groups viewed and modified": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
 			require.Len(t, c.Group("nodes-that-failed"), 1)
 			require.Empty(t, c.Group("nodes-currently-upgrading"))
 		}),
@@ -155,7 +155,7 @@ func crusRows() map[string]rowCheck {
 			}
 			require.Equal(t, want, got)
 		},
-		"endpoints | GET /session": all(func(t require.TestingT, r *serverFixture, _ *fakes.Compute, ended crus.Status) {
+		"endpoints | GET /session": all(func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, ended crus.Status) {
 			var list []crus.Status
 			require.NoError(t, json.Unmarshal([]byte(r.sendRequest(r.read, "GET", "/apis/crus/session", "").body), &list))
 			require.True(t, slices.ContainsFunc(list, func(s crus.Status) bool { return s.UpgradeID == ended.UpgradeID && s.Completed }))
@@ -171,7 +171,7 @@ func crusRows() map[string]rowCheck {
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", strings.Replace(good, "my-bos", "no-bos", 1)), 422, "")
 			requireCRUSProblem(t, r.sendRequest(r.admin, "POST", "/session", good), 422, "failed_label") // it is not empty any more
 		},
-		"endpoints | code 200 of the list": all(func(t require.TestingT, r *serverFixture, _ *fakes.Compute, _ crus.Status) {
+		"endpoints | code 200 of the list": all(func(t require.TestingT, r *serverFixture, _ *memcompute.Admin, _ crus.Status) {
 			require.Equal(t, 200, r.sendRequest(r.read, "GET", "/session", "").code)
 		}),
 		"endpoints | codes 200 404 of GET":    unknown("GET"),

@@ -1,25 +1,26 @@
-package fakes
+package memcompute
 
 import (
 	"context"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
 	"github.com/ncnkit/lifecycle/power"
 )
 
 // BMC returns the address of a compute node's BMC, for sites that boot compute nodes without BOS.
-func (w *Compute) BMC(xname string) power.BMC { return power.BMC{Name: xname, Host: xname + "-bmc"} }
+func (w *Admin) BMC(xname string) power.BMC { return power.BMC{Name: xname, Host: xname + "-bmc"} }
 
 // Power returns the BMCs of the compute nodes. After power-on, a node fetches its boot script, and boots the kernel in its BSS
 // entry.
-func (w *Compute) Power() power.Controller { return computePowerController{w.c} }
+func (w *Admin) Power() power.Controller { return powerController{w.c} }
 
-type computePowerController struct{ c *Cluster }
+type powerController struct{ c *Cluster }
 
-func (f computePowerController) withNode(ctx context.Context, b power.BMC, call Call, effect func(*computeNode) error) error {
+func (f powerController) withNode(ctx context.Context, b power.BMC, call simenv.Call, effect func(*computeNode) error) error {
 	call.Host = b.Name
-	return f.c.runCall(ctx, call, func(*Call) error {
-		n := f.c.compute.byID[b.Name]
+	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
+		n := f.c.byID[b.Name]
 		if n == nil || b.Host != b.Name+"-bmc" {
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Power", b.Name, "no BMC answers at %q", b.Host)
 		}
@@ -28,8 +29,8 @@ func (f computePowerController) withNode(ctx context.Context, b power.BMC, call 
 }
 
 // State implements [power.Controller].
-func (f computePowerController) State(ctx context.Context, b power.BMC) (state power.State, err error) {
-	err = f.withNode(ctx, b, Call{Op: PowerState}, func(n *computeNode) error {
+func (f powerController) State(ctx context.Context, b power.BMC) (state power.State, err error) {
+	err = f.withNode(ctx, b, simenv.Call{Op: OpPowerState}, func(n *computeNode) error {
 		state = power.Off
 		if n.up || n.booting {
 			state = power.On
@@ -40,19 +41,19 @@ func (f computePowerController) State(ctx context.Context, b power.BMC) (state p
 }
 
 // Do implements [power.Controller].
-func (f computePowerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	return f.withNode(ctx, b, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func(n *computeNode) error {
+func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) error {
+	return f.withNode(ctx, b, simenv.Call{Op: OpPowerSet, Writes: true, Detail: string(a)}, func(n *computeNode) error {
 		switch {
 		case n.fault == IgnoresReboot:
 		case a == power.ActionOff, a == power.ActionSoftOff:
-			f.c.clock.ScheduleAfter(f.c.layout.PowerDelay, func() {
+			f.c.env.ScheduleAfter(f.c.cfg.PowerDelay, func() {
 				if n.up || n.booting {
 					n.booting = false
 					n.stopSystem()
 				}
 			})
 		case a == power.ActionOn:
-			f.c.clock.ScheduleAfter(f.c.layout.PowerDelay, func() {
+			f.c.env.ScheduleAfter(f.c.cfg.PowerDelay, func() {
 				if !n.up && !n.booting {
 					n.powerOn()
 				}
@@ -71,14 +72,14 @@ func (n *computeNode) powerOn() {
 	if n.fault == NeverBoots {
 		return
 	}
-	n.c.clock.ScheduleAfter(n.c.layout.POST, func() {
+	n.c.env.ScheduleAfter(n.c.cfg.POST, func() {
 		if n.boots != boots || !n.booting {
 			return
 		}
-		n.c.bss.RecordFetch(n.xname, "bootscript")
-		entry, _ := n.c.bss.BootData(n.xname)
-		kernel := n.c.clock.EventTime()
-		n.c.clock.ScheduleAfter(n.bootTime, func() {
+		n.c.cfg.BSS.RecordFetch(n.xname, "bootscript")
+		entry, _ := n.c.cfg.BSS.BootData(n.xname)
+		kernel := n.c.env.EventTime()
+		n.c.env.ScheduleAfter(n.bootTime, func() {
 			if n.boots != boots || !n.booting {
 				return
 			}
@@ -89,8 +90,8 @@ func (n *computeNode) powerOn() {
 }
 
 // Boot implements [power.Controller].
-func (f computePowerController) Boot(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
-	err = f.withNode(ctx, b, Call{Op: PowerBoot}, func(n *computeNode) error {
+func (f powerController) Boot(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
+	err = f.withNode(ctx, b, simenv.Call{Op: OpPowerBoot}, func(n *computeNode) error {
 		boot = n.boot
 		return nil
 	})
@@ -98,8 +99,8 @@ func (f computePowerController) Boot(ctx context.Context, b power.BMC) (boot pow
 }
 
 // SetBoot implements [power.Controller].
-func (f computePowerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
-	return f.withNode(ctx, b, Call{Op: PowerSetBoot, Writes: true}, func(n *computeNode) error {
+func (f powerController) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
+	return f.withNode(ctx, b, simenv.Call{Op: OpPowerSetBoot, Writes: true}, func(n *computeNode) error {
 		n.boot = boot
 		return nil
 	})

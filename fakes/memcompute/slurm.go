@@ -1,4 +1,4 @@
-package fakes
+package memcompute
 
 import (
 	"context"
@@ -10,19 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/crus"
-)
-
-// Operations on Slurm. Call.Host is empty, because each operation is for many nodes.
-const (
-	SlurmRead   Op = "slurm.read"
-	SlurmUpdate Op = "slurm.update"
-)
-
-// The names of the commands that run scontrol, by package crus/slurm.
-const (
-	scontrolShow   = "slurm.show"
-	scontrolUpdate = "slurm.update"
-	squeueJobs     = "slurm.jobs"
+	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
 )
 
 // slurmNode is slurmctld's record of a node.
@@ -71,8 +59,8 @@ func (n *computeNode) scheduleNotResponding() {
 			}
 		}
 	}
-	n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(slurmNoResponseDelay), gone(func() { n.slurm.notResponding = true }))
-	n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(slurmTimeout), gone(func() {
+	n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmNoResponseDelay), gone(func() { n.slurm.notResponding = true }))
+	n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmTimeout), gone(func() {
 		n.slurm.notResponding, n.slurm.down = true, true
 		if n.slurm.reason == "" {
 			n.slurm.reason = n.c.stampSlurmReason("Not responding")
@@ -101,7 +89,7 @@ func (n *computeNode) registerAfterBoot() {
 
 // startNextJob starts the next job if there is one and the node is available.
 func (n *computeNode) startNextJob() {
-	w, s := n.c.compute, &n.slurm
+	w, s := n.c, &n.slurm
 	if w.jobLength == 0 && len(s.queue) == 0 || !n.up || s.formatState() != "IDLE" || s.job != "" {
 		s.queue = nil
 		return
@@ -112,7 +100,7 @@ func (n *computeNode) startNextJob() {
 		length, s.queue = s.queue[0], s.queue[1:]
 	}
 	s.job = job
-	n.c.clock.ScheduleAfter(length, func() {
+	n.c.env.ScheduleAfter(length, func() {
 		if s.job == job {
 			s.job = ""
 			n.startNextJob()
@@ -121,16 +109,16 @@ func (n *computeNode) startNextJob() {
 }
 
 func (c *Cluster) stampSlurmReason(reason string) string {
-	return fmt.Sprintf("%s [root@%s]", reason, c.clock.EventTime().UTC().Format(bosTimeFormat))
+	return fmt.Sprintf("%s [root@%s]", reason, c.env.EventTime().UTC().Format(bosTimeFormat))
 }
 
 // setDrainState changes the drain state and reason of a node.
 func (n *computeNode) setDrainState(drained, reason string) {
-	s, w := &n.slurm, n.c.compute
+	s, w := &n.slurm, n.c
 	if s.isDrainedForUpgrade() {
 		w.unavailable--
 	}
-	s.previousDrain, s.changed = [2]string{s.drained, s.reason}, n.c.clock.Now()
+	s.previousDrain, s.changed = [2]string{s.drained, s.reason}, n.c.env.Now()
 	s.drained, s.reason = drained, reason
 	if s.isDrainedForUpgrade() {
 		w.unavailable++
@@ -181,7 +169,7 @@ func (n *computeNode) updateSlurmState(state, reason string) string {
 			return ""
 		}
 		pings := s.pings
-		n.c.clock.ScheduleAfter(n.c.clock.ScaleByPace(slurmPingDelay), func() {
+		n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmPingDelay), func() {
 			if s.pings == pings && n.up && n.fault != NeverRegisters {
 				n.registerWithSlurm()
 			}
@@ -216,17 +204,8 @@ func (n *computeNode) formatScontrolLine() string {
 	return text
 }
 
-// Scontrol simulates the command scontrol, version 22.05: `--version`, `-a -o show node [LIST]` and `update NodeName=LIST State=… Reason=…`,
-// where LIST has names separated by commas. SSH servers use Scontrol.
-func (m *Machine) Scontrol(args []string, stdout, stderr io.Writer) (status int) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
-	return m.c.runScontrol(args, stdout, stderr)
-}
-
-func (c *Cluster) runScontrol(args []string, stdout, stderr io.Writer) (status int) {
-	w := c.compute
+// RunScontrol simulates the command scontrol: see fakes.Machine.Scontrol. The caller holds the lock.
+func (c *Cluster) RunScontrol(args []string, stdout, stderr io.Writer) (status int) {
 	if slices.Equal(args, []string{"--version"}) {
 		fmt.Fprintln(stdout, "slurm-wlm 22.05.8")
 		return 0
@@ -240,20 +219,20 @@ func (c *Cluster) runScontrol(args []string, stdout, stderr io.Writer) (status i
 	case !show && !update:
 		fmt.Fprintf(stderr, "the fake scontrol does not support these arguments: %q\n", args)
 		return 1
-	case c.clock.Now().Before(w.slurmDownUntil) && show:
+	case c.env.Now().Before(c.slurmDownUntil) && show:
 		fmt.Fprintln(stderr, "slurm_load_node error: Unable to contact slurm controller (connect failure)")
 		return 1
-	case c.clock.Now().Before(w.slurmDownUntil):
+	case c.env.Now().Before(c.slurmDownUntil):
 		fmt.Fprintln(stderr, "slurm_update error: Unable to contact slurm controller (connect failure)")
 		return 1
 	case show && len(args) == 3:
-		for _, n := range w.nodes {
+		for _, n := range c.nodes {
 			fmt.Fprintln(stdout, n.formatScontrolLine())
 		}
 		return 0
 	case show:
 		for name := range strings.SplitSeq(args[3], ",") {
-			if n := w.byName[name]; n != nil {
+			if n := c.byName[name]; n != nil {
 				fmt.Fprintln(stdout, n.formatScontrolLine())
 			} else {
 				fmt.Fprintf(stdout, "Node %s not found\n", name)
@@ -273,7 +252,7 @@ func (c *Cluster) runScontrol(args []string, stdout, stderr io.Writer) (status i
 	}
 	said := ""
 	for name := range strings.SplitSeq(strings.TrimPrefix(args[1], "NodeName="), ",") {
-		if n := w.byName[name]; n == nil {
+		if n := c.byName[name]; n == nil {
 			said = "slurm_update error: Invalid node name specified"
 		} else if text := n.updateSlurmState(state, reason); text != "" {
 			said = text // the other nodes are still changed
@@ -286,51 +265,39 @@ func (c *Cluster) runScontrol(args []string, stdout, stderr io.Writer) (status i
 	return 0
 }
 
-// Squeue simulates `squeue --format=%N --nodelist=LIST` for jobs in any state. SSH servers use Squeue.
-func (m *Machine) Squeue(list string, stdout, stderr io.Writer) (status int) {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	m.c.clock.RunDueTimers()
-	return m.c.runSqueue(list, stdout, stderr)
-}
-
-func (c *Cluster) runSqueue(list string, stdout, stderr io.Writer) (status int) {
-	if c.clock.Now().Before(c.compute.slurmDownUntil) {
+// RunSqueue simulates the command squeue: see fakes.Machine.Squeue. The caller holds the lock.
+func (c *Cluster) RunSqueue(list string, stdout, stderr io.Writer) (status int) {
+	if c.env.Now().Before(c.slurmDownUntil) {
 		fmt.Fprintln(stderr, "slurm_load_jobs error: Unable to contact slurm controller (connect failure)")
 		return 1
 	}
 	for name := range strings.SplitSeq(list, ",") {
-		if n := c.compute.byName[name]; n != nil && n.slurm.job != "" {
+		if n := c.byName[name]; n != nil && n.slurm.job != "" {
 			fmt.Fprintln(stdout, name)
 		}
 	}
 	return 0
 }
 
-// Slurm returns the cluster's workload manager, which is safe for concurrent use.
-//
-// The fake has the observed behavior of Slurm 22.05.8 with its defaults: a node is down after a reboot, and keeps its drain;
-// a resumed node does not respond for a moment;
-// an update of several nodes changes the possible ones; a killed slurmctld loses the last changes.
+// Slurm returns the client that fakes.Cluster.Slurm describes.
 func (c *Cluster) Slurm() crus.WLM { return slurmClient{c} }
 
 type slurmClient struct{ c *Cluster }
 
-func (f slurmClient) forEachNode(ctx context.Context, op Op, xnames []string, effect func(*computeNode) string) error {
-	call := Call{Op: op, Writes: op == SlurmUpdate}
+func (f slurmClient) forEachNode(ctx context.Context, op string, xnames []string, effect func(*computeNode) string) error {
+	call := simenv.Call{Op: op, Writes: op == OpSlurmUpdate}
 	if call.Writes {
 		call.Detail = strings.Join(xnames, ",")
 	}
-	return f.c.runCall(ctx, call, func(*Call) error {
-		w := f.c.compute
-		if f.c.clock.Now().Before(w.slurmDownUntil) {
+	return f.c.env.RunCall(ctx, call, func(*simenv.Call) error {
+		if f.c.env.Now().Before(f.c.slurmDownUntil) {
 			return lifecycle.OpErrorf(lifecycle.Unavailable, "fakes.Slurm", "Unable to contact slurm controller (connect failure)")
 		}
 		var err error
 		for _, x := range xnames {
-			n := w.byID[x]
-			if n == nil && op == SlurmUpdate {
-				err = w.unknownNodeError(x)
+			n := f.c.byID[x]
+			if n == nil && op == OpSlurmUpdate {
+				err = f.c.unknownNodeError(x)
 				continue
 			}
 			if n == nil {
@@ -346,19 +313,19 @@ func (f slurmClient) forEachNode(ctx context.Context, op Op, xnames []string, ef
 
 // Partition implements [crus.WLM]. All nodes are in the partition batch.
 func (f slurmClient) Partition(ctx context.Context, name string) ([]string, error) {
-	if err := f.forEachNode(ctx, SlurmRead, nil, nil); err != nil {
+	if err := f.forEachNode(ctx, OpSlurmRead, nil, nil); err != nil {
 		return nil, err
 	}
 	if name != "batch" {
 		return nil, lifecycle.NotFound.Errorf("no node is in the partition %q", name)
 	}
-	return f.c.Compute().Nodes(), nil
+	return f.c.Admin().Nodes(), nil
 }
 
 // Nodes implements [crus.WLM].
 func (f slurmClient) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
 	nodes := make([]crus.Node, 0, len(xnames))
-	err := f.forEachNode(ctx, SlurmRead, xnames, func(n *computeNode) string {
+	err := f.forEachNode(ctx, OpSlurmRead, xnames, func(n *computeNode) string {
 		s := &n.slurm
 		node := crus.Node{Name: n.xname}
 		if n.name != "" {
@@ -377,12 +344,12 @@ func (f slurmClient) Nodes(ctx context.Context, xnames []string) ([]crus.Node, e
 
 // Drain implements [crus.WLM].
 func (f slurmClient) Drain(ctx context.Context, xnames []string, reason string) error {
-	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("DRAIN", reason) })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("DRAIN", reason) })
 }
 
 // Resume implements [crus.WLM].
 func (f slurmClient) Resume(ctx context.Context, xnames []string) error {
-	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string {
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string {
 		if n.slurm.drained == "" && !n.slurm.down {
 			return ""
 		}
@@ -392,17 +359,17 @@ func (f slurmClient) Resume(ctx context.Context, xnames []string) error {
 
 // Undrain implements [crus.WLM].
 func (f slurmClient) Undrain(ctx context.Context, xnames []string) error {
-	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("UNDRAIN", "") })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("UNDRAIN", "") })
 }
 
 // Fail implements [crus.WLM].
 func (f slurmClient) Fail(ctx context.Context, xnames []string, reason string) error {
-	return f.forEachNode(ctx, SlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("FAIL", reason) })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("FAIL", reason) })
 }
 
 // KeepBusy keeps all available nodes busy with jobs of that length, one after the other. A length of 0 starts no more jobs.
-func (w *Compute) KeepBusy(length time.Duration) {
-	w.withState(func(all *computeState) {
+func (w *Admin) KeepBusy(length time.Duration) {
+	w.withState(func(all *Cluster) {
 		all.jobLength = length
 		for _, n := range all.nodes {
 			n.startNextJob()
@@ -411,7 +378,7 @@ func (w *Compute) KeepBusy(length time.Duration) {
 }
 
 // RunJobs starts jobs of these lengths on a free node, one after the other, as long as the node is available.
-func (w *Compute) RunJobs(xname string, lengths ...time.Duration) {
+func (w *Admin) RunJobs(xname string, lengths ...time.Duration) {
 	w.withNode(xname, func(n *computeNode) {
 		n.slurm.queue = lengths
 		n.startNextJob()
@@ -419,26 +386,26 @@ func (w *Compute) RunJobs(xname string, lengths ...time.Duration) {
 }
 
 // SetDown sets an idle node down on behalf of an administrator.
-func (w *Compute) SetDown(xname, reason string) {
+func (w *Admin) SetDown(xname, reason string) {
 	w.withNode(xname, func(n *computeNode) { n.updateSlurmState("DOWN", reason) })
 }
 
 // Drain drains a node on behalf of an administrator.
-func (w *Compute) Drain(xname, reason string) {
+func (w *Admin) Drain(xname, reason string) {
 	w.withNode(xname, func(n *computeNode) { n.updateSlurmState("DRAIN", reason) })
 }
 
 // State returns the node's state and reason in `scontrol show node`.
-func (w *Compute) State(xname string) (state, reason string) {
+func (w *Admin) State(xname string) (state, reason string) {
 	w.withNode(xname, func(n *computeNode) { state, reason = n.slurm.formatState(), n.slurm.reason })
 	return state, reason
 }
 
 // KillSlurm kills slurmctld, which restarts after the time away. Drains of the last 5 seconds are lost, and nodes are unknown
 // until they register again. Jobs continue.
-func (w *Compute) KillSlurm(away time.Duration) {
-	w.withState(func(all *computeState) {
-		now := w.c.clock.Now()
+func (w *Admin) KillSlurm(away time.Duration) {
+	w.withState(func(all *Cluster) {
+		now := w.c.env.Now()
 		all.slurmDownUntil = now.Add(away)
 		for _, n := range all.nodes {
 			s := &n.slurm
@@ -448,7 +415,7 @@ func (w *Compute) KillSlurm(away time.Duration) {
 			s.unknown = true
 			s.pings++
 			pings := s.pings
-			w.c.clock.ScheduleAfter(away+3*time.Second, func() {
+			w.c.env.ScheduleAfter(away+3*time.Second, func() {
 				switch {
 				case s.pings != pings:
 				case n.up && n.fault != NeverRegisters:

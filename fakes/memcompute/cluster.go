@@ -1,0 +1,257 @@
+package memcompute
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
+	"github.com/ncnkit/lifecycle/fakes/membss"
+	"github.com/ncnkit/lifecycle/power"
+)
+
+// The operations of the clients' calls. To inject faults, use fakes.BOSRead and the like.
+const (
+	OpBOSRead     = "bos.read"
+	OpBOSStart    = "bos.start"
+	OpBOSChange   = "bos.change"
+	OpSlurmRead   = "slurm.read"
+	OpSlurmUpdate = "slurm.update"
+	OpGroupRead   = "hsm.group-read"
+	OpGroupChange = "hsm.group-change"
+
+	OpPowerState   = "power.state"
+	OpPowerBoot    = "power.boot"
+	OpPowerSet     = "power.set"
+	OpPowerSetBoot = "power.set-boot"
+)
+
+// Config describes a new [Cluster].
+type Config struct {
+	Nodes int // number of compute nodes
+	// POST, Boot and PowerDelay are the times that fakes.Layout describes. They have no defaults.
+	POST, Boot, PowerDelay time.Duration
+	// BSS has the boot parameters of nodes that are turned on by their BMCs. Required.
+	BSS *membss.Store
+}
+
+// Admin controls the compute nodes of a cluster, with the actions of administrators and with faults.
+// The methods are safe for concurrent use.
+type Admin struct{ c *Cluster }
+
+// Admin returns the actions of tests and administrators.
+func (c *Cluster) Admin() *Admin { return &Admin{c} }
+
+// Store has the records of BOS and the groups of HSM, for HTTP servers. Injected faults apply to its
+// methods. A Store is safe for concurrent use.
+type Store struct{ c *Cluster }
+
+// Store returns the records of BOS and the groups of HSM.
+func (c *Cluster) Store() Store { return Store{c} }
+
+// Cluster has the compute nodes, and their state in HSM, BOS and Slurm. Only package memcompute creates a Cluster.
+type Cluster struct {
+	env simenv.Env
+	cfg Config
+
+	nodes  []*computeNode
+	byID   map[string]*computeNode // by xname
+	byName map[string]*computeNode // by the name in Slurm
+
+	groups          map[string][]string // label -> xnames
+	templates       map[string][]string // name -> labels of the template's groups
+	sessions        map[string]*bosSession
+	templateErrors  map[string]string // by template: why BOS rejects it
+	bosStalledUntil time.Time         // the operators of BOS do not run until this time
+
+	jobLength      time.Duration // duration of the jobs that run on all available nodes
+	killedJobs     []string      // jobs killed by a reboot
+	unavailable    int           // nodes that are out of service for an upgrade
+	maxUnavailable int           // maximum of unavailable
+	slurmDownUntil time.Time     // slurmctld does not answer until this time
+}
+
+// computeNode is a diskless node.
+type computeNode struct {
+	c     *Cluster
+	xname string
+	nid   int
+	name  string // in Slurm
+	up    bool   // slurmd runs
+	boots int
+	since time.Time // start of the running system
+	image string    // template of the last boot
+	fault string    // fault of the next boots
+
+	boot    power.Boot // the BMC's boot override
+	booting bool       // turned on by its BMC, and not up yet
+
+	bootTime time.Duration // from the boot script until the node is up
+
+	slurm slurmNode
+	bos   BOSComponent
+}
+
+// Faults for [Admin.SetBootFault].
+const (
+	NeverBoots           = "never boots"
+	NotConfigured        = "is not configured"    // the node boots, but BOS reports a failure
+	NeverRegisters       = "never registers"      // the node boots, but does not register with Slurm
+	IgnoresReboot        = "ignores the reboot"   // BOS reports success, but the node did not reboot
+	disabledInHSM        = "is disabled in HSM"   // BOS leaves the node out
+	slurmSaveDelay       = 5 * time.Second        // a killed slurmctld loses changes of this time
+	slurmNoResponseDelay = 100 * time.Second      // after which slurmctld shows a node as not responding
+	slurmTimeout         = 300 * time.Second      // after which such a node is down
+	slurmPingDelay       = 900 * time.Millisecond // until a resumed node answers
+	bosPollInterval      = 15 * time.Second
+	bosRetryLimit        = time.Hour // 3 attempts of 20 minutes
+	computeConfigureTime = time.Minute
+	computeShutdown      = 30 * time.Second
+)
+
+// New returns compute nodes that are up and idle.
+func New(env simenv.Env, cfg Config) *Cluster {
+	c := &Cluster{env: env, cfg: cfg, byID: map[string]*computeNode{}, byName: map[string]*computeNode{}, groups: map[string][]string{},
+		templates: map[string][]string{}, sessions: map[string]*bosSession{}, templateErrors: map[string]string{}}
+	for i := range cfg.Nodes {
+		n := &computeNode{c: c, nid: i + 1, up: true, since: c.env.Now().Add(-24 * time.Hour).Truncate(time.Second), image: "the first image",
+			xname: fmt.Sprintf("x%dc%ds%db%dn%d", 1000+i/256, i/32%8, i/4%8, i/2%2, i%2)}
+		n.name, n.bootTime = fmt.Sprintf("nid%06d", n.nid), c.cfg.Boot
+		n.bos = BOSComponent{ID: n.xname}
+		n.bos.Status.Status = "stable"
+		n.slurm.booted = n.since
+		c.nodes = append(c.nodes, n)
+		c.byID[n.xname], c.byName[n.name] = n, n
+	}
+	return c
+}
+
+// stopSystem ends the node's system and job.
+func (n *computeNode) stopSystem() {
+	if job := n.slurm.job; job != "" {
+		n.c.killedJobs = append(n.c.killedJobs, job)
+		n.c.env.AddViolation("I8", "the job %s was ended by a reboot of %s", job, n.xname)
+		n.slurm.job = ""
+	}
+	n.up = false
+	n.boots++
+	n.scheduleNotResponding()
+}
+
+// finishBoot completes a boot.
+func (n *computeNode) finishBoot(since time.Time) {
+	n.up, n.since = true, since.Truncate(time.Second)
+	n.boots++
+	if n.fault != NeverRegisters {
+		n.registerAfterBoot()
+	}
+}
+
+// withState calls f with the lock held.
+func (w *Admin) withState(f func(*Cluster)) {
+	w.c.env.Lock()
+	defer w.c.env.Unlock()
+	w.c.env.RunDueTimers()
+	f(w.c)
+}
+
+// withNode calls f with the node of that xname; fakes.Cluster.Check reports an unknown xname.
+func (w *Admin) withNode(xname string, f func(*computeNode)) {
+	w.withState(func(all *Cluster) {
+		n := all.byID[xname]
+		if n == nil {
+			w.c.env.AddViolation("the test", "there is no compute node %s", xname)
+			return
+		}
+		f(n)
+	})
+}
+
+// Nodes returns the xnames of all compute nodes.
+func (w *Admin) Nodes() (xnames []string) {
+	w.withState(func(all *Cluster) {
+		for _, n := range all.nodes {
+			xnames = append(xnames, n.xname)
+		}
+	})
+	return xnames
+}
+
+// Image returns the template of the node's last boot.
+func (w *Admin) Image(xname string) (image string) {
+	w.withNode(xname, func(n *computeNode) { image = n.image })
+	return image
+}
+
+// BootCount returns how many times the node was booted.
+func (w *Admin) BootCount(xname string) (boots int) {
+	w.withNode(xname, func(n *computeNode) { boots = n.boots / 2 })
+	return boots
+}
+
+// SetBootFault sets the fault of a node's next boots: [NeverBoots], [NotConfigured], [NeverRegisters] or [IgnoresReboot]. An empty fault repairs the node.
+func (w *Admin) SetBootFault(xname, how string) {
+	w.withNode(xname, func(n *computeNode) { n.fault = how })
+}
+
+// SetBootTime sets how long a node takes from the boot script until the node is up. Default: fakes.Layout.Boot.
+func (w *Admin) SetBootTime(xname string, d time.Duration) {
+	w.withNode(xname, func(n *computeNode) { n.bootTime = d })
+}
+
+// Disable marks the node as disabled in HSM, so that BOS leaves it out.
+func (w *Admin) Disable(xname string) { w.SetBootFault(xname, disabledInHSM) }
+
+// PowerOff turns a node off, also during a job.
+func (w *Admin) PowerOff(xname string) {
+	w.withNode(xname, func(n *computeNode) { n.slurm.job = ""; n.stopSystem() })
+}
+
+// CreateGroup creates a group in HSM, or replaces its members.
+func (w *Admin) CreateGroup(label string, xnames ...string) {
+	w.withState(func(all *Cluster) { all.groups[label] = slices.Clone(xnames) })
+}
+
+// Group returns the members of a group, sorted.
+func (w *Admin) Group(label string) (xnames []string) {
+	w.withState(func(all *Cluster) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
+	return xnames
+}
+
+// CreateTemplate creates a session template in BOS for the nodes of these groups.
+func (w *Admin) CreateTemplate(name string, groups ...string) {
+	w.withState(func(all *Cluster) { all.templates[name] = groups })
+}
+
+// BreakTemplate makes BOS report a template as invalid with the message why, and refuse sessions with it.
+func (w *Admin) BreakTemplate(name, why string) {
+	w.withState(func(all *Cluster) { all.templateErrors[name] = why })
+}
+
+// StallBOS stops the operators of BOS for a time: new sessions stay pending.
+func (w *Admin) StallBOS(d time.Duration) {
+	w.withState(func(all *Cluster) { all.bosStalledUntil = w.c.env.Now().Add(d) })
+}
+
+// BootSessionCount returns the number of sessions in BOS.
+func (w *Admin) BootSessionCount() (count int) {
+	w.withState(func(all *Cluster) { count = len(all.sessions) })
+	return count
+}
+
+// KilledJobs returns the IDs of the jobs that a reboot has killed.
+func (w *Admin) KilledJobs() (jobs []string) {
+	w.withState(func(all *Cluster) { jobs = slices.Clone(all.killedJobs) })
+	return jobs
+}
+
+// MaxUnavailable returns the maximum number of nodes that were drained for upgrades at the same time.
+func (w *Admin) MaxUnavailable() (most int) {
+	w.withState(func(all *Cluster) { most = all.maxUnavailable })
+	return most
+}
+
+func (c *Cluster) unknownNodeError(xname string) error {
+	return lifecycle.Errorf(lifecycle.NotFound, "fakes.Compute", xname, "there is no such compute node")
+}
