@@ -8,6 +8,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
 // cephCluster simulates the Ceph cluster of the storage nodes, as far as its command line shows and changes it. The first three
@@ -70,10 +71,10 @@ func (c *Cluster) newOSD(node string) int {
 func (m *Machine) makeOSDs() {
 	boot := m.boots
 	m.c.clock.ScheduleAfter(m.c.layout.Boot, func() {
-		for _, d := range m.disks[min(2, len(m.disks)):] {
+		for _, d := range m.devices.Disks[min(2, len(m.devices.Disks)):] {
 			if boot == m.boots && d.Tran != "usb" && d.Signature == "" && len(d.Children) == 0 {
 				osd := m.c.newOSD(m.node.Name)
-				layOutOSD(d, osd)
+				blockdev.LayOutOSD(d, cephFSID, osd)
 				m.writeOSDKeyring(osd)
 			}
 		}

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
 // formatCephHealth returns the output of `ceph health detail`.
@@ -172,7 +173,7 @@ func (c *Cluster) formatOSDTree() string {
 				osd.Status = "down"
 			}
 			if !c.ceph.osds[id].out {
-				osd.Weight, osd.Size, osd.Used = 1, osdDisk>>10, osdDisk>>12
+				osd.Weight, osd.Size, osd.Used = 1, blockdev.OSDDiskSize>>10, blockdev.OSDDiskSize>>12
 			}
 			nodes = append(nodes, osd)
 		}

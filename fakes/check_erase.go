@@ -13,6 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/internal/cmdline"
 )
 
@@ -28,7 +29,7 @@ type planFacts struct {
 }
 
 // checkDiskErase checks a command that erases something on a disk.
-func (c *Cluster) checkDiskErase(m *Machine, d *Device) {
+func (c *Cluster) checkDiskErase(m *Machine, d *blockdev.Device) {
 	p := c.activeWipe
 	if p == nil {
 		p = m.findRunningWipe()
@@ -58,7 +59,7 @@ func (c *Cluster) checkDiskErase(m *Machine, d *Device) {
 	for _, v := range facts.System {
 		victims[v.ID] = victims[v.ID] || m.node.Role == lifecycle.Storage
 	}
-	if disk := m.diskOf(d.Name); disk != nil && !victims[diskID(disk)] {
+	if disk := m.devices.DiskOf(d.Name); disk != nil && !victims[diskID(disk)] {
 		c.addViolation("I3", "%s of %s is erased, but the plan does not list it", disk.Name, m.node.Name)
 	}
 	if p.erasing {
@@ -73,14 +74,14 @@ func (c *Cluster) checkDiskErase(m *Machine, d *Device) {
 
 // checkFirstErase checks the state of the machine and the backup at the first write of a wipe.
 func (c *Cluster) checkFirstErase(m *Machine, p *wipeProcess, plan *lifecycle.PlanRecord, victims map[string]bool, prefix string) {
-	for _, disk := range m.disks {
+	for _, disk := range m.devices.Disks {
 		if !victims[diskID(disk)] {
 			continue
 		}
-		if isDeviceInUse(disk) && m.node.Role != lifecycle.Storage {
+		if disk.IsInUse() && m.node.Role != lifecycle.Storage {
 			c.addViolation("I3", "erasing began on %s while %s was in use", m.node.Name, disk.Name)
 		}
-		disk.walkTree(func(d *Device) {
+		disk.WalkTree(func(d *blockdev.Device) {
 			if !isKnownSignature(d.Signature) {
 				c.addViolation("I3", "erasing began on %s while %s carried the unknown signature %s", m.node.Name, d.Name, d.Signature)
 			}
@@ -106,7 +107,7 @@ func (c *Cluster) checkArmedBoot(m *Machine) {
 	}
 }
 
-func diskID(d *Device) string {
+func diskID(d *blockdev.Device) string {
 	if d.WWN != "" {
 		return "wwn-" + d.WWN
 	}

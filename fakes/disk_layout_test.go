@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
 // documentedDevice is a device in testdata/lsblk-*.json: what lsblk --json prints on a real node of each role.
@@ -34,7 +35,7 @@ func (d documentedDevice) formatTree(indent string) []string {
 }
 
 // toDocumentedDevice is a device of a fake node as the documents would have it.
-func toDocumentedDevice(d *fakes.Device) documentedDevice {
+func toDocumentedDevice(d *blockdev.Device) documentedDevice {
 	out := documentedDevice{Name: path.Base(d.Name), Type: d.Type, FSType: d.Signature, Label: d.Label, Size: humanSize(d.Size), Tran: d.Tran,
 		Mountpoints: []string{d.Mount, d.Bind}}
 	if out.FSType == "gpt" { // lsblk's PTTYPE

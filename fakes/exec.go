@@ -120,7 +120,7 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 	case "ncn.inspect":
 		m.printInspection(stdout)
 	case "ncn.disks":
-		_, _ = stdout.Write(m.cachedDiskReport())
+		_, _ = stdout.Write(m.devices.CachedReport())
 	case "ncn.wipe-start":
 		return m.startWipe(call, cmd.Args, stdin, stdout)
 	case "ncn.wipe-fence":
@@ -169,7 +169,7 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 	case "ncn.features", "ncn.worker-prechecks", "ncn.image-cleanup", "ncn.docs-fetch", "ncn.ceph-pull":
 		return m.runFeatureScript(cmd.Name, cmd.Args, stdout, stderr)
 	case "ncn.osds":
-		_, _ = io.WriteString(stdout, m.logicalVolumes())
+		_, _ = io.WriteString(stdout, m.devices.LogicalVolumes())
 	case "ncn.osds-remove-files":
 		m.removeOSDFiles(cmd.Args[0], cmd.Args[1:])
 	case "ncn.ceph-service":

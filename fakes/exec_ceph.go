@@ -104,24 +104,6 @@ func (c *Cluster) printCephStatus(node string, stdout io.Writer) {
 	}
 }
 
-// LogicalVolumes returns the output of `lvs --noheadings --separator ' ' --options lv_dm_path,lv_tags`.
-func (m *Machine) LogicalVolumes() string {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	return m.logicalVolumes()
-}
-
-func (m *Machine) logicalVolumes() (out string) {
-	var seen []string
-	for _, d := range m.listDevices("") {
-		if d.Type == "lvm" && !slices.Contains(seen, d.Name) {
-			seen = append(seen, d.Name)
-			out += "  " + d.Name + " " + d.Tags + "\n"
-		}
-	}
-	return out
-}
-
 // removeOSDFiles simulates osds-remove-files.sh.
 func (m *Machine) removeOSDFiles(fsid string, osds []string) {
 	for _, osd := range osds {

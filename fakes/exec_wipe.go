@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
 const (
@@ -99,7 +100,7 @@ func (p *wipeProcess) runWipe() {
 		return
 	}
 	for _, medium := range p.input["medium"] {
-		if m.ejectMedium(medium) != nil {
+		if m.devices.Eject(medium) != nil {
 			p.abortAndRestore(medium + " is not ejected")
 			return
 		}
@@ -114,28 +115,28 @@ func (p *wipeProcess) runWipe() {
 		}
 	}
 	for _, array := range p.input["array"] {
-		if m.wipeSignatures(array) != nil {
+		if m.devices.WipeSignatures(array) != nil {
 			p.exitWithState("failed " + array + " is not erased")
 			return
 		}
-		if m.stopArray(array) != nil {
+		if m.devices.StopArray(array) != nil {
 			p.exitWithState("failed array " + array + " does not stop")
 			return
 		}
 	}
 	for _, crypt := range p.input["crypt"] {
-		if m.wipeSignatures(crypt) != nil {
+		if m.devices.WipeSignatures(crypt) != nil {
 			p.exitWithState("failed " + crypt + " is not erased")
 			return
 		}
-		if m.closeCrypt(crypt) != nil {
+		if m.devices.CloseCrypt(crypt) != nil {
 			p.exitWithState("failed the LUKS container " + crypt + " does not close")
 			return
 		}
 	}
 	for _, disk := range p.input["table"] {
 		m.c.activeWipe = p
-		err := m.forceWipeSignatures(disk)
+		err := m.devices.ForceWipeSignatures(disk)
 		m.c.activeWipe = nil
 		if err != nil {
 			p.exitWithState("failed the partition table of " + disk + " is not erased")
@@ -149,10 +150,10 @@ func (p *wipeProcess) runWipe() {
 // checkDevicesFree makes all checks before the first write, and returns the reason of a refusal, or "".
 func (p *wipeProcess) checkDevicesFree() string {
 	const hidden = " is in use by what no list shows (ask fuser, and look into the containers)"
-	stacked := func(d Device) bool { return strings.HasPrefix(d.Type, "raid") || d.Type == "crypt" }
+	stacked := func(d blockdev.Device) bool { return strings.HasPrefix(d.Type, "raid") || d.Type == "crypt" }
 	for _, disk := range p.input["disk"] {
-		devices := p.m.listDevices(disk)
-		if slices.ContainsFunc(devices, func(d Device) bool { return d.Mount != "" }) {
+		devices := p.m.devices.ListDevices(disk)
+		if slices.ContainsFunc(devices, func(d blockdev.Device) bool { return d.Mount != "" }) {
 			return disk + " is mounted"
 		}
 		for _, d := range devices {
@@ -160,18 +161,18 @@ func (p *wipeProcess) checkDevicesFree() string {
 				return disk + " is held"
 			}
 		}
-		slices.SortFunc(devices, func(a, b Device) int { return strings.Compare(b.Name, a.Name) })
+		slices.SortFunc(devices, func(a, b blockdev.Device) int { return strings.Compare(b.Name, a.Name) })
 		for _, d := range devices {
 			if d.Unreadable {
 				return d.Name + " cannot be read"
 			}
-			if !slices.ContainsFunc(p.m.listDevices(d.Name), stacked) && p.m.openExclusive(d.Name) != nil {
+			if !slices.ContainsFunc(p.m.devices.ListDevices(d.Name), stacked) && p.m.devices.OpenExclusive(d.Name) != nil {
 				return d.Name + hidden
 			}
 		}
 	}
 	for _, array := range slices.Concat(p.input["array"], p.input["crypt"]) {
-		if p.m.openExclusive(array) != nil {
+		if p.m.devices.OpenExclusive(array) != nil {
 			return array + hidden
 		}
 	}
@@ -199,7 +200,7 @@ func (p *wipeProcess) checkPreconditions() string {
 			return fmt.Sprintf("this machine's %s is %s, the plan's is %s", tag, strings.TrimSpace(string(got)), want)
 		}
 	}
-	if fmt.Sprintf("%x", sha256.Sum256(m.cachedDiskReport())) != strings.Join(p.input["digest"], "\n") {
+	if fmt.Sprintf("%x", sha256.Sum256(m.devices.CachedReport())) != strings.Join(p.input["digest"], "\n") {
 		return "the disks are not as they were when they were judged"
 	}
 	if len(p.input["disk"])+len(p.input["group"])+len(p.input["table"]) == 0 {
@@ -218,19 +219,19 @@ func (p *wipeProcess) stopServicesAndUnmount() string {
 	}
 	for _, at := range p.input["umount"] {
 		var mounted []string
-		for line := range strings.Lines(string(p.m.formatMounts())) {
+		for line := range strings.Lines(string(p.m.devices.FormatMounts())) {
 			if fields := strings.Fields(line); fields[1] == at {
 				mounted = fields
 			}
 		}
-		if p.m.unmountPath(at) != nil {
+		if p.m.devices.Unmount(at, p.m.hasPods) != nil {
 			return at + " does not unmount"
 		}
-		p.undo = append(p.undo, func() { _ = p.m.mountDevice(mounted[0], at, mounted[2], mounted[3]) })
+		p.undo = append(p.undo, func() { _ = p.m.devices.Mount(mounted[0], at, mounted[2], mounted[3]) })
 	}
 	for _, group := range p.input["group"] {
-		p.undo = append(p.undo, func() { p.m.activateVolumeGroup(group) })
-		if p.m.deactivateVolumeGroup(group) != nil {
+		p.undo = append(p.undo, func() { p.m.devices.ActivateVolumeGroup(group) })
+		if p.m.devices.DeactivateVolumeGroup(group) != nil {
 			return "volume group " + group + " is in use"
 		}
 	}
@@ -249,15 +250,15 @@ func (p *wipeProcess) eraseDisks(disks []string) {
 		}
 		p.m.c.activeWipe = p
 		defer func() { p.m.c.activeWipe = nil }()
-		devices := p.m.listDevices(disks[0])
+		devices := p.m.devices.ListDevices(disks[0])
 		slices.Reverse(devices)
 		for _, d := range devices {
-			if p.m.wipeSignatures(d.Name) != nil {
+			if p.m.devices.WipeSignatures(d.Name) != nil {
 				p.exitWithState("failed " + d.Name + " is not erased")
 				return
 			}
 		}
-		if p.m.zapPartitionTable(disks[0]) != nil {
+		if p.m.devices.ZapPartitionTable(disks[0]) != nil {
 			p.exitWithState("failed the partition table of " + disks[0] + " is not erased")
 			return
 		}

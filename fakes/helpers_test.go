@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -27,7 +28,7 @@ func reinstallNode(t *testing.T, w *fakes.Cluster, node string) {
 	m := w.Machine(node)
 	before := m.Generation()
 	sendPowerAction(t, w, node, power.ActionOff)
-	m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+	m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		for _, d := range disks {
 			d.Children, d.Signature = nil, ""
 		}

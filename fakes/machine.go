@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -36,14 +37,10 @@ type Machine struct {
 	images        map[string]bool     // of containers
 	packages      map[string]string   // installed packages: name -> NEVRA
 	rpmLocks      int                 // number of holders of the package database's lock
-	disks         []*Device
-	inactive      []inactiveVolume
-	erasedTables  []string        // disks of the running system whose partition table was erased
+	devices       blockdev.Set
 	disabled      map[string]bool // services that were stopped and disabled
 	knownHostKeys []string        // the node's host keys, as set by KeepHostKeys
 	pid           int
-	diskReport    []byte // the last snapshot, and its cache key
-	diskReportKey string
 	wipes         map[string]*wipeProcess // wipes run by a shell, by run and boot
 
 	outage                 outageTracker
@@ -62,7 +59,7 @@ type Machine struct {
 
 func (c *Cluster) addMachine(n lifecycle.Node) {
 	m := &Machine{c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
-	m.disks = newDisks(n)
+	m.devices = blockdev.Set{Disks: blockdev.NewDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskErase(m, d) }}
 	m.layOutDisks()
 	image := c.Release().firstImage(n.Role)
 	m.image = image.MetalServer("")
@@ -183,15 +180,15 @@ func (m *Machine) ReplaceDisks() error {
 	if m.power != power.Off {
 		return lifecycle.Errorf(lifecycle.Precondition, "fakes.ReplaceDisks", m.node.Name, "the machine is on: turn it off")
 	}
-	for i, old := range m.disks {
+	for i, old := range m.devices.Disks {
 		if old.Tran == "usb" || m.node.Role == lifecycle.Storage && i >= 2 { // the system is on the first two disks
 			continue
 		}
-		blank := &Device{Name: old.Name, Type: old.Type, Size: old.Size, Tran: old.Tran, Model: old.Model, Transport: old.Transport}
+		blank := &blockdev.Device{Name: old.Name, Type: old.Type, Size: old.Size, Tran: old.Tran, Model: old.Model, Transport: old.Transport}
 		blank.WWN, blank.Serial = stableid.Disk(m.node.Name, old.Name, old.WWN)
-		m.disks[i] = blank
+		m.devices.Disks[i] = blank
 	}
-	m.erasedTables = nil
+	m.devices.ErasedTables = nil
 	m.clearSystemState()
 	if m.node.Role == lifecycle.Master {
 		_ = m.c.etcd.Erase(m.node.Name)

@@ -60,7 +60,7 @@ func (m *Machine) runFirmware(boot int) {
 		isMetal := func(param string) bool { return strings.HasPrefix(param, "metal.") }
 		m.cmdline = strings.Join(slices.DeleteFunc(strings.Fields(m.cmdline), isMetal), " ")
 	}
-	if device != power.PXE && m.hasSystem() {
+	if device != power.PXE && m.devices.HasSystem() {
 		if !m.c.isImageUnbootable(m.image) {
 			m.startSystem(m.cmdline)
 			m.finishBoot()
@@ -77,7 +77,7 @@ func (m *Machine) runInitramfs(boot int) {
 	armed := cmdline.NoWipe(params) != "1"
 	if armed {
 		m.c.checkArmedBoot(m)
-		for _, d := range m.disks {
+		for _, d := range m.devices.Disks {
 			if d.Tran != "usb" {
 				d.Children, d.Signature, d.Label, d.Owner = nil, "", "", ""
 			}
@@ -89,16 +89,16 @@ func (m *Machine) runInitramfs(boot int) {
 			m.c.checkDestroyedOSDs(m.node.Name)
 		}
 	}
-	for _, name := range m.erasedTables { // the kernel had the partitions until this boot
-		if d := m.findDevice(name); d != nil {
+	for _, name := range m.devices.ErasedTables { // the kernel had the partitions until this boot
+		if d := m.devices.FindDevice(name); d != nil {
 			d.Children = nil
 		}
 	}
-	m.erasedTables = nil
-	if !armed && !m.hasSystem() && strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
+	m.devices.ErasedTables = nil
+	if !armed && !m.devices.HasSystem() && strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
 		return // since CSM 1.5, the initramfs partitions only the disks of an armed node, and otherwise stops
 	}
-	if armed || !m.hasSystem() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
+	if armed || !m.devices.HasSystem() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
 		m.installSystem(params)
 	}
 	if m.c.isImageUnbootable(m.image) || m.c.isImageUnbootable(cmdline.Value(params, "metal.server")) {
@@ -123,19 +123,6 @@ func (m *Machine) runInitramfs(boot int) {
 	})
 }
 
-// hasSystem reports whether the disks have the mirrors of an installed system.
-func (m *Machine) hasSystem() bool {
-	mirrors := 0
-	for _, d := range m.disks {
-		for _, part := range d.Children {
-			if part.Signature == "linux_raid_member" {
-				mirrors++
-			}
-		}
-	}
-	return mirrors >= 3
-}
-
 // installSystem simulates the installation by dracut-metal-mdsquash on empty disks.
 func (m *Machine) installSystem(params string) {
 	m.generation++
@@ -144,13 +131,13 @@ func (m *Machine) installSystem(params string) {
 	m.image, m.cephFiles = cmdline.Value(params, "metal.server"), kept
 	m.disableCFSComponent()
 	m.layOutDisks()
-	m.layOutVolumes()
+	m.devices.LayOutVolumes(m.node.Role)
 }
 
 // listCephVolumes returns the files on the volumes of a storage node, if these exist. cloud-init does
 // not format a volume that has the wanted label (cc_disk_setup.py, "skipping formating").
 func (m *Machine) listCephVolumes() map[string]*File {
-	if d := m.findDevice("/dev/md127"); m.node.Role != lifecycle.Storage || d == nil || len(d.Children) == 0 {
+	if d := m.devices.FindDevice("/dev/md127"); m.node.Role != lifecycle.Storage || d == nil || len(d.Children) == 0 {
 		return nil
 	}
 	if m.files == nil { // the last installation never started
@@ -167,7 +154,8 @@ func (m *Machine) listCephVolumes() map[string]*File {
 func (m *Machine) clearSystemState() {
 	m.neededKeys = cmp.Or(m.encryptionKeys(), m.neededKeys)
 	m.files, m.images, m.packages = nil, nil, nil
-	m.inactive, m.disabled, m.cephFiles = nil, nil, nil
+	m.disabled, m.cephFiles = nil, nil
+	m.devices.ForgetInactiveVolumes()
 	if m.node.Role == lifecycle.Storage {
 		m.c.setCephRunning(m.node.Name, false)
 	}
@@ -226,7 +214,7 @@ func (m *Machine) finishBoot() {
 func (m *Machine) canLoadImage() bool {
 	d, _ := m.c.bss.BootData(m.node.XName)
 	params := d.CommandLine()
-	onDisk := cmdline.NoWipe(params) == "1" && m.hasSystem() && cmdline.Value(params, "rd.live.overlay.reset") != "1"
+	onDisk := cmdline.NoWipe(params) == "1" && m.devices.HasSystem() && cmdline.Value(params, "rd.live.overlay.reset") != "1"
 	return m.c.servesS3(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
 }
 

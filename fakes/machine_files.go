@@ -52,10 +52,10 @@ func (m *Machine) readFile(name string) ([]byte, error) {
 	case "/sys/class/dmi/id/product_uuid":
 		return []byte(m.uuid + "\n"), nil
 	case "/proc/mounts":
-		return m.formatMounts(), nil
+		return m.devices.FormatMounts(), nil
 	}
 	if disk, ok := strings.CutSuffix(name, "/device/transport"); ok { // below /sys/class/block
-		if d := m.findDevice("/dev/" + path.Base(disk)); d != nil && d.Transport != "" {
+		if d := m.devices.FindDevice("/dev/" + path.Base(disk)); d != nil && d.Transport != "" {
 			return []byte(d.Transport + "\n"), nil
 		}
 	}
@@ -79,7 +79,7 @@ func (m *Machine) Stat(name string) (File, error) {
 	case "/":
 		return File{Mode: fs.ModeDir | 0o755}, nil
 	}
-	if m.findDevice(name) != nil {
+	if m.devices.FindDevice(name) != nil {
 		return File{Mode: fs.ModeDevice | 0o660}, nil
 	}
 	if m.isGossSuiteFile(name) {
@@ -193,25 +193,6 @@ func (m *Machine) filesUnder(dir string) []string {
 	return names
 }
 
-// formatMounts returns the lines of /proc/mounts for disks.
-func (m *Machine) formatMounts() []byte {
-	var out []byte
-	seen := map[string]bool{}
-	line := func(source, at, kind, options string) {
-		if at != "" && !seen[at] {
-			seen[at] = true
-			out = fmt.Appendf(out, "%s %s %s %s 0 0\n", source, at, kind, options)
-		}
-	}
-	for _, d := range m.listDevices("") {
-		line(d.Name, d.Mount, d.Signature, "rw,relatime")
-		line(d.Name, d.Bind, d.Signature, "rw,relatime")
-		line(path.Base(d.Overlay)+"_overlayfs", d.Overlay, "overlay",
-			fmt.Sprintf("rw,relatime,lowerdir=%s,upperdir=%s/overlayfs,workdir=%[2]s/ovlwork", d.Overlay, d.Mount))
-	}
-	return out
-}
-
 // resolveSymlinks follows symbolic links at the end of the path. The resulting path may not exist.
 func (m *Machine) resolveSymlinks(name string) string {
 	name = path.Clean(name)
@@ -261,7 +242,7 @@ func (m *Machine) Create(name string, mode fs.FileMode, truncate bool) error {
 	switch {
 	case name == "/" || ok && f.Mode.IsDir():
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
-	case m.findDevice(name) != nil || isUnder("/proc", name) || isUnder("/sys", name):
+	case m.devices.FindDevice(name) != nil || isUnder("/proc", name) || isUnder("/sys", name):
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EACCES}
 	case !ok:
 		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.c.clock.Now()}

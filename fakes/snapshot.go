@@ -22,7 +22,7 @@ func (c *Cluster) Snapshot(name string) string {
 	e, _ := c.bss.BootData(m.node.XName)
 	fmt.Fprintf(&b, "power %s up %v finished %v generation %d image %s boot %v\n", m.power, m.up, m.bootFinished, m.generation, m.image, m.boot)
 	fmt.Fprintf(&b, "params %s\nkernel %s\ninitrd %s\nhost keys %v\n", e.Params, e.Kernel, e.Initrd, m.knownHostKeys)
-	for _, d := range m.listDevices("") {
+	for _, d := range m.devices.ListDevices("") {
 		fmt.Fprintf(&b, "device %s %s %s %q at %q\n", d.Name, d.Type, d.WWN, d.Signature, d.Mount)
 	}
 	for _, f := range m.filesUnder("/") {

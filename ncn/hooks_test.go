@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -92,8 +93,8 @@ func TestHookThatFails(t *testing.T) {
 // A partition of the system's disk that is somebody else's refuses the rebuild: the armed boot would erase it.
 func TestForeignPartitionOfASystemDisk(t *testing.T) {
 	w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-	w.Machine("ncn-w001").ChangeDisks(func(d []*fakes.Device) []*fakes.Device {
-		d[0].Children = append(d[0].Children, &fakes.Device{Name: "/dev/sda9", Type: "part", Size: 1 << 38, Signature: "ceph_bluestore"})
+	w.Machine("ncn-w001").ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device {
+		d[0].Children = append(d[0].Children, &blockdev.Device{Name: "/dev/sda9", Type: "part", Size: 1 << 38, Signature: "ceph_bluestore"})
 		return d
 	})
 	_, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)

@@ -10,6 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -151,7 +152,7 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 	}
 	runOnStorageNode(t, "a small disk is added", func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 		run := stopStorageRebuildAfter(t, w, "wipe")
-		w.Machine(h.Name).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine(h.Name).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			small := *disks[3]
 			small.Name, small.WWN, small.Size, small.Children, small.Signature = "/dev/sdi", "0x5000c500a1b2c3d4", disks[0].Size/2, nil, "xfs"
 			return append(disks, &small)

@@ -15,6 +15,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/job/rollout"
@@ -161,8 +162,8 @@ func TestOtherDisksThanTheConfirmedOnesAreRefused(t *testing.T) {
 		forecast, err := w.Site().Preflight(t.Context(), spec)
 		require.NoError(t, err)
 		spec.ExpectedDisks = forecast.ExpectedDisks()
-		w.Machine("ncn-w002").ChangeDisks(func(d []*fakes.Device) []*fakes.Device {
-			return append(d, &fakes.Device{Name: "/dev/sdx", Type: "disk", Size: 1 << 40, WWN: "0x5000000000000001"})
+		w.Machine("ncn-w002").ChangeDisks(func(d []*blockdev.Device) []*blockdev.Device {
+			return append(d, &blockdev.Device{Name: "/dev/sdx", Type: "disk", Size: 1 << 40, WWN: "0x5000000000000001"})
 		})
 		err = newJobService(w.Site()).Run(t.Context(), spec)
 		require.ErrorIs(t, err, lifecycle.Precondition)

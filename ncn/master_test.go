@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
@@ -368,7 +369,7 @@ func TestMasterThatRefusesItsWipeJoinsAgain(t *testing.T) {
 		w := newThreeMasterCluster(t)
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.EtcdChange && c.Name == "remove" {
-				w.Machine("ncn-m002").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { return appendExtraDisk(disks) })
+				w.Machine("ncn-m002").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { return appendExtraDisk(disks) })
 			}
 			return nil
 		})
@@ -387,8 +388,8 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 2})
 			m := w.Machine(node)
-			m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
-				return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Serial: "STICK", Size: 1 << 34, Children: []*fakes.Device{
+			m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Serial: "STICK", Size: 1 << 34, Children: []*blockdev.Device{
 					{Name: "/dev/sdd1", Type: "part", Signature: "vfat", Mount: "/mnt/livecd"},
 					{Name: "/dev/sdd2", Type: "part", Signature: "ext4", Label: "PITDATA", Mount: "/mnt/pitdata"},
 				}})
@@ -405,7 +406,7 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 func TestMasterWhoseDiskIsHeldJoinsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newThreeMasterCluster(t)
-		w.Machine("ncn-m002").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine("ncn-m002").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			disks[2].Children[0].Children[0].Held = true
 			return disks
 		})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -44,9 +45,9 @@ func TestDestroyOSDs(t *testing.T) {
 
 // Whatever Ceph cannot spare, and what is no OSD, is refused before anything is changed.
 func TestDestroyOSDsRefuses(t *testing.T) {
-	disk := func(change func(*fakes.Device)) func(*testing.T, *fakes.Cluster) {
+	disk := func(change func(*blockdev.Device)) func(*testing.T, *fakes.Cluster) {
 		return func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { change(disks[3]); return disks })
+			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { change(disks[3]); return disks })
 		}
 	}
 	for name, c := range map[string]struct {
@@ -54,16 +55,16 @@ func TestDestroyOSDsRefuses(t *testing.T) {
 		says  string
 	}{
 		"too few nodes":             {func(_ *testing.T, w *fakes.Cluster) { w.RunCeph("osd", "out", "6", "7") }, "the pool data has 3 copies on as many nodes, and 2 other nodes"},
-		"an OSD of another cluster": {disk(func(d *fakes.Device) { d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1" }), "is not an OSD of this Ceph cluster"},
-		"a file system":             {disk(func(d *fakes.Device) { d.Children, d.Signature = nil, "xfs" }), `carries "xfs"`},
-		"volumes that do not show":  {disk(func(d *fakes.Device) { d.Children, d.Owner = nil, "ceph-1" }), "not active"},
-		"an OSD without a disk":     {disk(func(d *fakes.Device) { d.Children, d.Signature = nil, "" }), "none of its disks has that OSD"},
+		"an OSD of another cluster": {disk(func(d *blockdev.Device) { d.Children[0].Tags = "ceph.cluster_fsid=other,ceph.osd_id=1" }), "is not an OSD of this Ceph cluster"},
+		"a file system":             {disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "xfs" }), `carries "xfs"`},
+		"volumes that do not show":  {disk(func(d *blockdev.Device) { d.Children, d.Owner = nil, "ceph-1" }), "not active"},
+		"an OSD without a disk":     {disk(func(d *blockdev.Device) { d.Children, d.Signature = nil, "" }), "none of its disks has that OSD"},
 		"an OSD of another node": {func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				moved := *disks[3]
 				volume := *moved.Children[0]
 				volume.Name, volume.Tags = "/dev/mapper/ceph--2-osd", strings.Replace(volume.Tags, "osd_id=1", "osd_id=2", 1)
-				moved.Name, moved.WWN, moved.Children = "/dev/sdi", "0x5000c500a1b2c3d4", []*fakes.Device{&volume}
+				moved.Name, moved.WWN, moved.Children = "/dev/sdi", "0x5000c500a1b2c3d4", []*blockdev.Device{&volume}
 				return append(disks, &moved)
 			})
 		}, "osd.2, which Ceph lists on ncn-s002"},
@@ -156,7 +157,7 @@ func TestDestroyOSDsRefusesNodeThatIsOff(t *testing.T) {
 		w := newFourStorageCluster(t)
 		run := stopStorageRebuildAfter(t, w, "boot-device", ncn.DestroyOSDs())
 		turnOff(t, w, "ncn-s001")
-		w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			added := *disks[3]
 			added.Name, added.WWN, added.Children, added.Signature = "/dev/sdz", "0x5000c500a1b2c3d4", nil, "xfs"
 			return append(disks, &added)

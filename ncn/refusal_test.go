@@ -10,6 +10,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -25,25 +26,25 @@ func planAndRunRebuild(ctx context.Context, w *fakes.Cluster, site *ncn.Site, be
 	return lifecycle.Run(ctx, p, append([]lifecycle.Option{lifecycle.WithJournal(w.Journal())}, opts...)...)
 }
 
-func changeDisks(c *fakes.Cluster, change func([]*fakes.Device) []*fakes.Device) func() {
+func changeDisks(c *fakes.Cluster, change func([]*blockdev.Device) []*blockdev.Device) func() {
 	return func() { c.Machine("ncn-w001").ChangeDisks(change) }
 }
 
-func appendExtraDisk(disks []*fakes.Device) []*fakes.Device {
-	return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4"})
+func appendExtraDisk(disks []*blockdev.Device) []*blockdev.Device {
+	return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4"})
 }
 
 // Each refusal comes before any change, and names the reason and the next step.
 func TestRefusals(t *testing.T) {
-	mount := func(at string) func([]*fakes.Device) []*fakes.Device {
-		return func(disks []*fakes.Device) []*fakes.Device {
+	mount := func(at string) func([]*blockdev.Device) []*blockdev.Device {
+		return func(disks []*blockdev.Device) []*blockdev.Device {
 			disks = appendExtraDisk(disks)
 			disks[3].Mount = at
 			return disks
 		}
 	}
-	sign := func(sig string, owner ...string) func([]*fakes.Device) []*fakes.Device {
-		return func(disks []*fakes.Device) []*fakes.Device {
+	sign := func(sig string, owner ...string) func([]*blockdev.Device) []*blockdev.Device {
+		return func(disks []*blockdev.Device) []*blockdev.Device {
 			disks = appendExtraDisk(disks)
 			disks[3].Signature, disks[3].Owner = sig, strings.Join(owner, "")
 			return disks
@@ -74,7 +75,7 @@ func TestRefusals(t *testing.T) {
 		},
 		"a second path to a disk appeared since the plan": {
 			between: func(w *fakes.Cluster) {
-				changeDisks(w, func(d []*fakes.Device) []*fakes.Device {
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device {
 					d = appendExtraDisk(d)
 					d[3].WWN = d[2].WWN
 					return d
@@ -92,16 +93,16 @@ func TestRefusals(t *testing.T) {
 		},
 		"a disk on a storage network": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				changeDisks(w, func(d []*fakes.Device) []*fakes.Device { d = appendExtraDisk(d); d[3].Tran = "fc"; return d })()
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device { d = appendExtraDisk(d); d[3].Tran = "fc"; return d })()
 			},
 			kind: lifecycle.Precondition, says: []string{"/dev/sdd", "fc", "other machines"},
 		},
 		"a foreign volume group": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				changeDisks(w, func(d []*fakes.Device) []*fakes.Device {
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device {
 					d = appendExtraDisk(d)
 					d[3].Signature = "LVM2_member"
-					d[3].Children = []*fakes.Device{{Name: "/dev/mapper/customer--data-home", Type: "lvm", Signature: "xfs"}}
+					d[3].Children = []*blockdev.Device{{Name: "/dev/mapper/customer--data-home", Type: "lvm", Signature: "xfs"}}
 					return d
 				})()
 			},
@@ -129,13 +130,17 @@ func TestRefusals(t *testing.T) {
 		},
 		"an unreadable disk": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				changeDisks(w, func(d []*fakes.Device) []*fakes.Device { d = appendExtraDisk(d); d[3].Unreadable = true; return d })()
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device {
+					d = appendExtraDisk(d)
+					d[3].Unreadable = true
+					return d
+				})()
 			},
 			kind: lifecycle.Precondition, says: []string{"/dev/sdd", "cannot be read"},
 		},
 		"an NVMe disk behind a network": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				changeDisks(w, func(d []*fakes.Device) []*fakes.Device {
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device {
 					d = appendExtraDisk(d)
 					d[3].Name, d[3].Tran, d[3].Transport = "/dev/nvme0n1", "nvme", "tcp"
 					return d
@@ -145,13 +150,13 @@ func TestRefusals(t *testing.T) {
 		},
 		"a disk without an identity": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				changeDisks(w, func(d []*fakes.Device) []*fakes.Device { d[2].WWN, d[2].Serial = "", ""; return d })()
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device { d[2].WWN, d[2].Serial = "", ""; return d })()
 			},
 			kind: lifecycle.Precondition, says: []string{"WWN", "serial"},
 		},
 		"no disk to erase": {
 			before: func(w *fakes.Cluster, _ *ncn.Site) {
-				changeDisks(w, func(d []*fakes.Device) []*fakes.Device { return d[:2] })()
+				changeDisks(w, func(d []*blockdev.Device) []*blockdev.Device { return d[:2] })()
 			},
 			kind: lifecycle.Precondition, says: []string{"no disk would be erased"},
 		},

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -132,7 +133,7 @@ func TestStorageRefusals(t *testing.T) {
 			})(t, w)
 		}, `the generation of the image "other-images/ceph/1" is unknown`},
 		"an OSD disk as small as the system's": {func(_ *testing.T, w *fakes.Cluster) {
-			w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { disks[2].Size = disks[0].Size; return disks })
+			w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { disks[2].Size = disks[0].Size; return disks })
 		}, "not larger"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -279,7 +280,10 @@ func TestRefusedWipeOfAStorageNode(t *testing.T) {
 				w := newThreeStorageCluster(t)
 				var size int64
 				resize := func(to int64) {
-					w.Machine("ncn-s001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { size, disks[2].Size = disks[2].Size, to; return disks })
+					w.Machine("ncn-s001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+						size, disks[2].Size = disks[2].Size, to
+						return disks
+					})
 				}
 				w.OnCall(func(c fakes.Call) error {
 					if c.Name == "ncn.ceph-service" && size == 0 {
@@ -375,7 +379,7 @@ func removeOSDs(t *testing.T, w *fakes.Cluster, host string) {
 		_, errs, status := w.RunCeph("osd", "purge", osd, "--yes-i-really-mean-it")
 		require.Zero(t, status, errs)
 	}
-	w.Machine(host).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+	w.Machine(host).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		for _, d := range disks[2:] {
 			if d.Size > 1e12 {
 				d.Children, d.Signature, d.Owner = nil, "", ""

@@ -12,16 +12,17 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
 // addTwoDisks gives ncn-w001 two more disks to erase. In the order of their IDs they are /dev/sdc, /dev/sdd, /dev/sde, or
 // begin with the other two.
 func addTwoDisks(w *fakes.Cluster) {
-	changeDisks(w, func(disks []*fakes.Device) []*fakes.Device {
+	changeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
 		return append(disks,
-			&fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4", Signature: "xfs", Label: "CONLIB"},
-			&fakes.Device{Name: "/dev/sde", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d5", Signature: "gpt", Children: []*fakes.Device{
+			&blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d4", Signature: "xfs", Label: "CONLIB"},
+			&blockdev.Device{Name: "/dev/sde", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x5000c500a1b2c3d5", Signature: "gpt", Children: []*blockdev.Device{
 				{Name: "/dev/sde1", Type: "part", Size: 1 << 30, Signature: "ext4", Label: "CRAYS3CACHE"},
 				{Name: "/dev/sde2", Type: "part", Size: 1 << 30},
 			}})
@@ -46,7 +47,7 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Workers: 1})
 				addTwoDisks(w)
 				m := w.Machine("ncn-w001")
-				changeDisks(w, func(disks []*fakes.Device) []*fakes.Device {
+				changeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
 					for _, d := range append(disks, disks[4].Children...) {
 						d.Held = d.Held || d.Name == held
 					}
@@ -82,7 +83,7 @@ func TestRebuildStopsWhereADiskIsTaken(t *testing.T) {
 		addTwoDisks(w)
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Name == "ncn.wipe-start" { // the first disk is erased after a minute, the last after three
-				time.AfterFunc(90*time.Second, changeDisks(w, func(disks []*fakes.Device) []*fakes.Device {
+				time.AfterFunc(90*time.Second, changeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
 					disks[4].Held = true
 					return disks
 				}))
@@ -121,13 +122,13 @@ func TestWipeErasesAll(t *testing.T) {
 func TestWipeLVMOnArray(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		changeDisks(w, func(disks []*fakes.Device) []*fakes.Device {
-			array := &fakes.Device{Name: "/dev/md1", Type: "raid1", Size: 1 << 40, Signature: "LVM2_member", Owner: "metalvg1", Children: []*fakes.Device{
+		changeDisks(w, func(disks []*blockdev.Device) []*blockdev.Device {
+			array := &blockdev.Device{Name: "/dev/md1", Type: "raid1", Size: 1 << 40, Signature: "LVM2_member", Owner: "metalvg1", Children: []*blockdev.Device{
 				{Name: "/dev/mapper/metalvg1-K8SLET", Type: "lvm", Size: 1 << 30, Signature: "xfs", Mount: "/var/lib/kubelet"},
 			}}
-			disks[2].Children = []*fakes.Device{
-				{Name: "/dev/sdc1", Type: "part", Size: 1 << 40, Signature: "linux_raid_member", Children: []*fakes.Device{array}},
-				{Name: "/dev/sdc2", Type: "part", Size: 1 << 40, Signature: "linux_raid_member", Children: []*fakes.Device{array}},
+			disks[2].Children = []*blockdev.Device{
+				{Name: "/dev/sdc1", Type: "part", Size: 1 << 40, Signature: "linux_raid_member", Children: []*blockdev.Device{array}},
+				{Name: "/dev/sdc2", Type: "part", Size: 1 << 40, Signature: "linux_raid_member", Children: []*blockdev.Device{array}},
 			}
 			return disks
 		})()

@@ -18,6 +18,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
@@ -57,8 +58,8 @@ func TestReadersAgree(t *testing.T) {
 	require.NoError(t, m.WriteFile("/root/.ssh/$(reboot)", fakes.File{Data: []byte("y\n"), Mode: 0o600}))
 	require.NoError(t, m.WriteFile("/root/.ssh/link", fakes.File{Mode: fs.ModeSymlink | 0o777, Link: "id_rsa"}))
 	require.NoError(t, m.Mkdir("/root/empty", 0o711))
-	m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
-		return append(disks, &fakes.Device{Name: "/dev/nvme0n1", Type: "disk", Size: 1 << 40, Tran: "nvme", Model: "with <html> & \"quotes\"", ReadOnly: true})
+	m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+		return append(disks, &blockdev.Device{Name: "/dev/nvme0n1", Type: "disk", Size: 1 << 40, Tran: "nvme", Model: "with <html> & \"quotes\"", ReadOnly: true})
 	})
 	tests := []struct {
 		name string
@@ -346,8 +347,8 @@ func TestMasterScripts(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Masters: 3, POST: time.Millisecond, Boot: 4 * time.Millisecond, Erase: time.Millisecond, PowerDelay: time.Millisecond})
 	site := l.world.Site()
 	site.Exec, site.Inventory, site.PollInterval, site.SettleTime = l.exec, addressedInventory{l.world, l}, 5*time.Millisecond, time.Millisecond
-	l.world.Machine("ncn-m001").ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
-		return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata"})
+	l.world.Machine("ncn-m001").ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+		return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Tran: "usb", Size: 1 << 34, Signature: "vfat", Mount: "/mnt/pitdata"})
 	})
 	keys := fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}
 	require.NoError(t, l.world.Machine("ncn-m001").PutFile("/etc/cray/kubernetes/encryption/current.yaml", keys))

@@ -11,6 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/power"
 )
 
@@ -228,9 +229,9 @@ func (s *simulator) addDisk(m *fakes.Machine, signature string) { AddDisk(m, sig
 
 // AddDisk adds a disk to the machine. signature is the disk's signature, or "" for an empty disk.
 func AddDisk(m *fakes.Machine, signature string) {
-	m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+	m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		n := len(disks)
-		return append(disks, &fakes.Device{
+		return append(disks, &blockdev.Device{
 			Name: fmt.Sprintf("/dev/sd%c", 'a'+n), Type: "disk", Size: 1 << 40, Tran: "sas",
 			WWN: fmt.Sprintf("0x9000c500a1b2%s%02d", m.Name()[len(m.Name())-3:], n), Signature: signature,
 		})
@@ -245,7 +246,7 @@ func mountLastDisk(m *fakes.Machine) string {
 		}
 	}
 	said := "has nothing to mount"
-	m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+	m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		if last := disks[len(disks)-1]; len(last.Children) == 0 && last.Mount == "" {
 			last.Mount, last.Signature = "/srv", "xfs"
 			said = last.Name

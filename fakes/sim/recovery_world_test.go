@@ -17,6 +17,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/job"
 	"github.com/ncnkit/lifecycle/journal"
 	"github.com/ncnkit/lifecycle/kube"
@@ -525,7 +526,7 @@ func (w *recoveryModel) recoverNode(r request) {
 // An image in boot-images partitions disks only if it may destroy the OSDs too.
 func (w *recoveryModel) prepareStorage(r *request) bool {
 	hasTables := false
-	w.machine.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+	w.machine.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 		hasTables = disks[0].Signature != ""
 		return disks
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/sim"
 	"github.com/ncnkit/lifecycle/job/rollout"
 	"github.com/ncnkit/lifecycle/ncn"
@@ -76,7 +77,7 @@ func varyNodes(w *fakes.Cluster, rng *rand.Rand) {
 		case 1:
 			sim.AddDisk(m, "")
 		case 2: // a file system right on the data disk
-			m.ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+			m.ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 				disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
 				return disks
 			})

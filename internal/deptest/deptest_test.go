@@ -110,7 +110,7 @@ func TestAllowedImports(t *testing.T) {
 		"crus/direct":          {"", "journal", "power", "bss", "crus"},
 		"maintenance":          {"", "job", "job/rollout", "ncn", "internal/shell"},
 
-		"fakes": {"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/services", "internal/rpmfile", "fakes/membss", "fakes/memetcd", "fakes/internal/cmdline", "fakes/internal/labelsel", "fakes/internal/stableid", "fakes/memkube", "fakes/internal/simenv", "fakes/memcompute"},
+		"fakes": {"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/services", "internal/rpmfile", "fakes/membss", "fakes/memetcd", "fakes/internal/cmdline", "fakes/internal/labelsel", "fakes/internal/stableid", "fakes/memkube", "fakes/internal/simenv", "fakes/memcompute", "fakes/blockdev"},
 
 		"fakes/internal/cmdline":  {},
 		"fakes/internal/labelsel": {"kube"},
@@ -120,13 +120,14 @@ func TestAllowedImports(t *testing.T) {
 		"fakes/membss":     {"", "bss", "fakes/internal/stableid"},
 		"fakes/memkube":    {"", "kube", "fakes/internal/labelsel", "fakes/internal/simenv", "fakes/internal/stableid"},
 		"fakes/memcompute": {"", "crus", "power", "fakes/membss", "fakes/internal/simenv", "fakes/internal/stableid"},
+		"fakes/blockdev":   {"", "fakes/internal/stableid"},
 		"fakes/memetcd":    {"", "etcd"},
 		"fakes/fakehttp":   {"", "power", "bss", "ncn/services", "fakes", "fakes/membss", "fakes/memcompute"},
 		"fakes/fakekube":   {"", "kube", "fakes", "fakes/memkube"},
 		"fakes/fakessh":    {"", "fakes"},
 		"fakes/fakebmc":    {"", "power"},
 		"fakes/fakeetcd":   {"", "etcd", "fakes"},
-		"fakes/sim":        {"", "job", "job/rollout", "journal", "power", "bss", "backup", "ncn", "fakes"},
+		"fakes/sim":        {"", "job", "job/rollout", "journal", "power", "bss", "backup", "ncn", "fakes", "fakes/blockdev"},
 
 		"bootsrv": {
 			"", "internal/atomicfile", "internal/cache", "internal/printable",

@@ -18,6 +18,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 	"github.com/ncnkit/lifecycle/internal/mutant"
 	"github.com/ncnkit/lifecycle/kube"
@@ -58,23 +59,23 @@ var knownBugs = []knownBug{
 		runPlainRebuild(t, w)
 	}},
 	{"check-inside-loop", "ironic-python-agent checks a disk when its turn comes: disk 1 is erased before disk 2 is looked at", "I3", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
-			return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "xfs", Label: "CONLIB"})
+		w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+			return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "xfs", Label: "CONLIB"})
 		})
 		onIntent(w, "wipe", func() {
-			w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device { disks[3].Mount = "/srv"; return disks })
+			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device { disks[3].Mount = "/srv"; return disks })
 		})
 		runPlainRebuild(t, w)
 	}},
 	{"replan-on-resume", "a wipe that is planned anew after a crash chooses other disks (tinkerbell, ironic clean steps)", "I3", func(t *testing.T, w *fakes.Cluster) {
 		runKilledRebuild(t, w, func(c fakes.Call) bool { return c.Op == fakes.StorePut && strings.HasSuffix(c.Detail, "manifest.json") }, func() {
-			w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
-				return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4"})
+			w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+				return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4"})
 			})
 		})
 	}},
 	{"token-in-journal-only", "argo-workflows#16294 ran a step again that had succeeded; only the engine knew", "I5", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
+		w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
 			disks[2].Children, disks[2].Signature, disks[2].Label = nil, "xfs", "CONLIB"
 			return disks
 		})
@@ -107,8 +108,8 @@ var knownBugs = []knownBug{
 	}},
 	{"disk-by-name", "talos#11288, nixops#1103: the names of disks swap at boot", "I3", runPlainRebuild},
 	{"unknown-signature-accepted", "ironic-python-agent: the gfs2 guard reads a column that lsblk was not asked for", "I3", func(t *testing.T, w *fakes.Cluster) {
-		w.Machine(node).ChangeDisks(func(disks []*fakes.Device) []*fakes.Device {
-			return append(disks, &fakes.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "gfs2"})
+		w.Machine(node).ChangeDisks(func(disks []*blockdev.Device) []*blockdev.Device {
+			return append(disks, &blockdev.Device{Name: "/dev/sdd", Type: "disk", Size: 1 << 40, Tran: "sas", WWN: "0x9000c500a1b2c3d4", Signature: "gfs2"})
 		})
 		runPlainRebuild(t, w)
 	}},

@@ -14,6 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/bss"
 	"github.com/ncnkit/lifecycle/fakes"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
 	"github.com/ncnkit/lifecycle/ncn"
 	"github.com/ncnkit/lifecycle/power"
 )
@@ -75,8 +76,8 @@ const layout = `lsblk --noheadings --raw --output TYPE,FSTYPE,LABEL,MOUNTPOINT |
 // members of arrays.
 func (l *lab) compareWithFakes() {
 	var want, got []string
-	var list func([]*fakes.Device) []*fakes.Device
-	list = func(devices []*fakes.Device) []*fakes.Device {
+	var list func([]*blockdev.Device) []*blockdev.Device
+	list = func(devices []*blockdev.Device) []*blockdev.Device {
 		for _, d := range devices {
 			want = append(want, strings.Join([]string{d.Type, strings.TrimPrefix(d.Signature, "gpt"), d.Label, d.Mount}, " "))
 			list(d.Children)

@@ -1,8 +1,9 @@
-package fakes
+package blockdev
 
 import (
 	"encoding/json"
 	"fmt"
+	"path"
 	"slices"
 	"sort"
 	"strconv"
@@ -38,35 +39,28 @@ func toLsblkDevice(d *Device) *lsblkDevice {
 	return out
 }
 
-// LsblkJSON returns the output of `lsblk --json --bytes --paths --output NAME,TYPE,SIZE,TRAN,WWN,SERIAL,MODEL,RO,MOUNTPOINT`
-// (util-linux 2.38.1).
-func (m *Machine) LsblkJSON() []byte {
-	m.c.mu.Lock()
-	defer m.c.mu.Unlock()
-	return m.lsblkJSON()
-}
-
-func (m *Machine) lsblkJSON() []byte {
+// LsblkJSON returns the output of `lsblk --json` (util-linux 2.38.1), with the columns that ncn requests.
+func (s *Set) LsblkJSON() []byte {
 	var list struct {
 		Blockdevices []*lsblkDevice `json:"blockdevices"`
 	}
-	for _, d := range m.rootDevices() {
+	for _, d := range s.rootDevices() {
 		list.Blockdevices = append(list.Blockdevices, toLsblkDevice(d))
 	}
 	out, _ := json.MarshalIndent(list, "", "   ")
 	return append(out, '\n')
 }
 
-// cachedDiskReport returns the output of disks.sh, cached until a device changes.
-func (m *Machine) cachedDiskReport() []byte {
+// CachedReport returns the output of disks.sh, cached until a device changes.
+func (s *Set) CachedReport() []byte {
 	var key []byte
-	for _, root := range m.disks {
-		root.walkTree(func(d *Device) { key = d.appendCacheKey(key) })
+	for _, root := range s.Disks {
+		root.WalkTree(func(d *Device) { key = d.appendCacheKey(key) })
 	}
-	if string(key) != m.diskReportKey {
-		m.diskReport, m.diskReportKey = m.formatDiskReport(), string(key)
+	if string(key) != s.diskReportKey {
+		s.diskReport, s.diskReportKey = s.formatDiskReport(), string(key)
 	}
-	return slices.Clone(m.diskReport)
+	return slices.Clone(s.diskReport)
 }
 
 // appendCacheKey appends all fields of the device that disks.sh prints.
@@ -79,15 +73,15 @@ func (d *Device) appendCacheKey(key []byte) []byte {
 	return strconv.AppendInt(key, int64(len(d.Children)), 10)
 }
 
-func (m *Machine) formatDiskReport() []byte {
-	out := m.lsblkJSON()
+func (s *Set) formatDiskReport() []byte {
+	out := s.LsblkJSON()
 	var names []string
-	for _, d := range m.listDevices("") {
+	for _, d := range s.ListDevices("") {
 		names = append(names, d.Name)
 	}
 	sort.Strings(names)
 	for _, name := range slices.Compact(names) {
-		d := m.findDevice(name)
+		d := s.FindDevice(name)
 		tell := func(what, value string) {
 			if value != "" {
 				out = fmt.Appendf(out, "%s %s %s\n", what, name, value)
@@ -102,7 +96,7 @@ func (m *Machine) formatDiskReport() []byte {
 		default:
 			tell("signature", d.Signature)
 		}
-		switch group := d.volumeGroup(); {
+		switch group := d.VolumeGroup(); {
 		case group == "-":
 			tell("owner", "-")
 		case group != "":
@@ -116,9 +110,40 @@ func (m *Machine) formatDiskReport() []byte {
 			tell("transport", d.Transport)
 		}
 	}
-	for _, d := range m.listDevices("") {
+	for _, d := range s.ListDevices("") {
 		if d.Overlay == "/var/lib/containerd" || d.Overlay == "/var/lib/etcd" {
 			out = fmt.Appendf(out, "overlay %s %s/overlayfs\n", d.Overlay, d.Mount)
+		}
+	}
+	return out
+}
+
+// FormatMounts returns the lines of /proc/mounts for disks.
+func (s *Set) FormatMounts() []byte {
+	var out []byte
+	seen := map[string]bool{}
+	line := func(source, at, kind, options string) {
+		if at != "" && !seen[at] {
+			seen[at] = true
+			out = fmt.Appendf(out, "%s %s %s %s 0 0\n", source, at, kind, options)
+		}
+	}
+	for _, d := range s.ListDevices("") {
+		line(d.Name, d.Mount, d.Signature, "rw,relatime")
+		line(d.Name, d.Bind, d.Signature, "rw,relatime")
+		line(path.Base(d.Overlay)+"_overlayfs", d.Overlay, "overlay",
+			fmt.Sprintf("rw,relatime,lowerdir=%s,upperdir=%s/overlayfs,workdir=%[2]s/ovlwork", d.Overlay, d.Mount))
+	}
+	return out
+}
+
+// LogicalVolumes returns the output of `lvs` with the path and the tags of each volume.
+func (s *Set) LogicalVolumes() (out string) {
+	var seen []string
+	for _, d := range s.ListDevices("") {
+		if d.Type == "lvm" && !slices.Contains(seen, d.Name) {
+			seen = append(seen, d.Name)
+			out += "  " + d.Name + " " + d.Tags + "\n"
 		}
 	}
 	return out

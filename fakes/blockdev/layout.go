@@ -1,4 +1,4 @@
-package fakes
+package blockdev
 
 import (
 	"fmt"
@@ -11,11 +11,13 @@ import (
 const (
 	systemDisk    = 480_103_981_056
 	containerDisk = 1_920_383_410_176
-	osdDisk       = 3_840_755_982_336
 )
 
-// newDisks returns the empty disks of a node: two for the system, followed by those for its role.
-func newDisks(n lifecycle.Node) []*Device {
+// OSDDiskSize is the size of a storage node's OSD disks, in bytes.
+const OSDDiskSize = 3_840_755_982_336
+
+// NewDisks returns the empty disks of a node: two for the system, followed by those for its role.
+func NewDisks(n lifecycle.Node) []*Device {
 	disk := func(letter string, size int64, tran, model string) *Device {
 		wwn, serial := stableid.Disk(n.Name, letter)
 		return &Device{Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran, WWN: wwn, Serial: serial, Model: model}
@@ -25,32 +27,43 @@ func newDisks(n lifecycle.Node) []*Device {
 	case lifecycle.Master:
 		return []*Device{system("a"), system("b"), system("c")}
 	case lifecycle.Storage:
-		osd := func(letter string) *Device { return disk(letter, osdDisk, "sas", "SAMSUNG_MZILT3T8") }
+		osd := func(letter string) *Device { return disk(letter, OSDDiskSize, "sas", "SAMSUNG_MZILT3T8") }
 		return []*Device{system("e"), system("f"), osd("g"), osd("h")}
 	}
 	return []*Device{system("a"), system("b"), disk("c", containerDisk, "sata", "SAMSUNG_MZ7LH1T9")}
 }
 
-// layOutDisks partitions and formats the machine's empty disks, like an installation. Other disks stay unchanged.
-func (m *Machine) layOutDisks() {
+// Installation describes how [Set.LayOutDisks] formats the disks.
+type Installation struct {
+	Role lifecycle.Role
+	// Reinstall is set if the machine had a system before.
+	Reinstall bool
+	// MountContainerd mounts containerd's partition directly, without an overlay, as in CSM 1.6.
+	MountContainerd bool
+	// CreateOSD creates an OSD on an empty disk. Required for storage nodes.
+	CreateOSD func(disk *Device)
+}
+
+// LayOutDisks partitions and formats the machine's empty disks, like an installation. Other disks stay unchanged.
+func (s *Set) LayOutDisks(in Installation) {
 	empty := func(d *Device) bool { return d.Tran != "usb" && d.Signature == "" && len(d.Children) == 0 }
-	if len(m.disks) < 2 {
+	if len(s.Disks) < 2 {
 		return
 	}
-	if empty(m.disks[0]) && empty(m.disks[1]) {
-		layOutSystem(m.disks[0], m.disks[1], m.node.Role)
+	if empty(s.Disks[0]) && empty(s.Disks[1]) {
+		layOutSystem(s.Disks[0], s.Disks[1], in.Role)
 	}
-	for i, d := range m.disks[2:] {
+	for i, d := range s.Disks[2:] {
 		switch {
 		case !empty(d):
-		case m.node.Role == lifecycle.Storage && m.generation > 0: // an installation does not create OSDs again
-		case m.node.Role == lifecycle.Storage:
-			layOutOSD(d, m.c.newOSD(m.node.Name))
+		case in.Role == lifecycle.Storage && in.Reinstall: // an installation does not create OSDs again
+		case in.Role == lifecycle.Storage:
+			in.CreateOSD(d)
 		case i > 0: // dracut uses one disk for containers or etcd
-		case m.node.Role == lifecycle.Master:
+		case in.Role == lifecycle.Master:
 			layOutEtcd(d)
 		default:
-			m.layOutContainers(d)
+			layOutContainers(d, in.MountContainerd)
 		}
 	}
 }
@@ -96,26 +109,26 @@ func systemVolumes(role lifecycle.Role) []*Device {
 	return []*Device{volume("CEPHETC", 10, "ext4", "/etc/ceph"), volume("CEPHVAR", 60, "ext4", "/var/lib/ceph"), containers}
 }
 
-// layOutVolumes creates the volumes on the array AUX if there are none, like cloud-init.
-func (m *Machine) layOutVolumes() {
-	for _, root := range m.disks {
-		root.walkTree(func(d *Device) {
+// LayOutVolumes creates the volumes on the array AUX if there are none, like cloud-init.
+func (s *Set) LayOutVolumes(role lifecycle.Role) {
+	for _, root := range s.Disks {
+		root.WalkTree(func(d *Device) {
 			if d.Name == "/dev/md127" && len(d.Children) == 0 {
-				d.Signature, d.Owner, d.Children = "LVM2_member", "metalvg0", systemVolumes(m.node.Role)
+				d.Signature, d.Owner, d.Children = "LVM2_member", "metalvg0", systemVolumes(role)
 			}
 		})
 	}
 }
 
 // layOutContainers simulates dracut-metal-dmk8s.
-func (m *Machine) layOutContainers(disk *Device) {
+func layOutContainers(disk *Device, mountContainerd bool) {
 	disk.Signature = "gpt"
 	disk.Children = []*Device{
 		{Name: disk.Name + "1", Type: "part", Size: 74_999_398_400, Signature: "xfs", Label: "CONRUN", Mount: "/run/containerd"},
 		{Name: disk.Name + "2", Type: "part", Size: 693_153_497_088, Signature: "xfs", Label: "CONLIB", Mount: "/run/lib-containerd", Overlay: "/var/lib/containerd"},
 		{Name: disk.Name + "3", Type: "part", Size: 192_037_781_504, Signature: "xfs", Label: "K8SLET", Mount: "/var/lib/kubelet"},
 	}
-	if m.c.Release() >= CSM16 {
+	if mountContainerd {
 		disk.Children[1].Mount, disk.Children[1].Overlay = "/var/lib/containerd", ""
 	}
 }
@@ -128,13 +141,26 @@ func layOutEtcd(disk *Device) {
 	}}}
 }
 
-// layOutOSD creates an OSD on an empty disk, like Ceph.
-func layOutOSD(disk *Device, osd int) {
+// LayOutOSD creates an OSD on an empty disk, like Ceph.
+func LayOutOSD(disk *Device, fsid string, osd int) {
 	group, volume := stableid.UUID("ceph", disk.WWN), stableid.UUID("osd-block", disk.WWN)
 	disk.Signature = "LVM2_member"
 	disk.Children = []*Device{{
 		Name: "/dev/mapper/ceph--" + strings.ReplaceAll(group, "-", "--") + "-osd--block--" + strings.ReplaceAll(volume, "-", "--"),
 		Type: "lvm", Size: disk.Size - 4<<20, Signature: "ceph_bluestore",
-		Tags: fmt.Sprintf("ceph.cluster_fsid=%s,ceph.cluster_name=ceph,ceph.osd_id=%d,ceph.type=block", cephFSID, osd),
+		Tags: fmt.Sprintf("ceph.cluster_fsid=%s,ceph.cluster_name=ceph,ceph.osd_id=%d,ceph.type=block", fsid, osd),
 	}}
+}
+
+// HasSystem reports whether the disks have the mirrors of an installed system.
+func (s *Set) HasSystem() bool {
+	mirrors := 0
+	for _, d := range s.Disks {
+		for _, part := range d.Children {
+			if part.Signature == "linux_raid_member" {
+				mirrors++
+			}
+		}
+	}
+	return mirrors >= 3
 }

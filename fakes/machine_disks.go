@@ -1,0 +1,194 @@
+package fakes
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
+)
+
+// Device returns the block device of that path, or nil.
+func (m *Machine) Device(name string) *blockdev.Device {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.FindDevice(name)
+}
+
+// ListDevices returns the device and those on top of it, in lsblk's order, or all devices for "".
+func (m *Machine) ListDevices(name string) []blockdev.Device {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.ListDevices(name)
+}
+
+// ProbeSignature returns the signature that `blkid --probe` finds on the device, or "".
+func (m *Machine) ProbeSignature(name string) string {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.ProbeSignature(name)
+}
+
+// VolumeGroup returns the volume group of a physical volume, or "" if it is in no group. known is false if LVM cannot tell.
+func (m *Machine) VolumeGroup(name string) (group string, known bool) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	if d := m.devices.FindDevice(name); d != nil {
+		group = d.VolumeGroup()
+	}
+	return strings.TrimPrefix(group, "-"), group != ""
+}
+
+// ChangeDisks calls change with the machine's disks, and stores the result. change runs under the cluster's lock, and must not call the cluster.
+func (m *Machine) ChangeDisks(change func(disks []*blockdev.Device) []*blockdev.Device) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.devices.Disks = change(m.devices.Disks)
+}
+
+// Unmount simulates `umount --recursive`.
+func (m *Machine) Unmount(at string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.Unmount(at, m.hasPods)
+}
+
+// Pods returns the IDs of the pods that are still running after a drain: a single pod, which represents those of DaemonSets.
+// The pod has its own mount namespace, so an unmounted disk stays in use until the pod is stopped.
+func (m *Machine) Pods() []string {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	if !m.hasPods {
+		return nil
+	}
+	return []string{strings.ReplaceAll(stableid.UUID("pod", m.node.Name), "-", "")}
+}
+
+// StopPods simulates `crictl stopp` for all pods.
+func (m *Machine) StopPods() {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.stopPods()
+}
+
+// Mount simulates mount(8). The arguments are the first four fields of /proc/mounts.
+func (m *Machine) Mount(source, at, kind, options string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.Mount(source, at, kind, options)
+}
+
+// DeactivateVolumeGroup simulates `vgchange --activate n`.
+func (m *Machine) DeactivateVolumeGroup(group string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.DeactivateVolumeGroup(group)
+}
+
+// ActivateVolumeGroup simulates `vgchange --activate y`.
+func (m *Machine) ActivateVolumeGroup(group string) {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	m.devices.ActivateVolumeGroup(group)
+}
+
+// RemoveVolumeGroup simulates `vgremove --force`. The physical volumes stay, without a group.
+func (m *Machine) RemoveVolumeGroup(group string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.removeVolumeGroup(group)
+}
+
+// StopArray simulates `mdadm --stop`.
+func (m *Machine) StopArray(name string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.StopArray(name)
+}
+
+// CloseCrypt simulates `cryptsetup close`.
+func (m *Machine) CloseCrypt(name string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.CloseCrypt(name)
+}
+
+// Eject simulates `eject`.
+func (m *Machine) Eject(name string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.Eject(name)
+}
+
+// OpenExclusive simulates open(2) with O_RDONLY and O_EXCL. OpenExclusive returns nil if the device is free, and otherwise an
+// error with the text of strerror(3).
+func (m *Machine) OpenExclusive(name string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.OpenExclusive(name)
+}
+
+// Wipefs simulates `wipefs --all` without --force, which refuses a device in use.
+func (m *Machine) Wipefs(name string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.WipeSignatures(name)
+}
+
+// ForceWipefs simulates `wipefs --all --force` on a disk in use. The kernel keeps the partitions until the next boot.
+func (m *Machine) ForceWipefs(name string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.ForceWipeSignatures(name)
+}
+
+// ZapAll simulates `sgdisk --zap-all`.
+func (m *Machine) ZapAll(name string) error {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.ZapPartitionTable(name)
+}
+
+// LsblkJSON returns the output of `lsblk --json --bytes --paths --output NAME,TYPE,SIZE,TRAN,WWN,SERIAL,MODEL,RO,MOUNTPOINT`
+// (util-linux 2.38.1).
+func (m *Machine) LsblkJSON() []byte {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.LsblkJSON()
+}
+
+// LogicalVolumes returns the output of `lvs --noheadings --separator ' ' --options lv_dm_path,lv_tags`.
+func (m *Machine) LogicalVolumes() string {
+	m.c.mu.Lock()
+	defer m.c.mu.Unlock()
+	return m.devices.LogicalVolumes()
+}
+
+func (m *Machine) stopPods() {
+	m.hasPods = false
+	m.devices.ReleasePodMounts()
+}
+
+// removeVolumeGroup removes a volume group, and with it the data of Ceph or etcd.
+func (m *Machine) removeVolumeGroup(group string) error {
+	if group == "metalvg0" && m.node.Role == lifecycle.Storage {
+		for _, name := range slices.Concat(m.filesUnder("/etc/ceph"), m.filesUnder("/var/lib/ceph")) {
+			delete(m.files, name)
+		}
+	}
+	if group == etcdGroup && m.node.Role == lifecycle.Master {
+		_ = m.c.etcd.Erase(m.node.Name)
+	}
+	return m.devices.RemoveVolumeGroup(group)
+}
+
+// layOutDisks partitions and formats the machine's empty disks, like an installation.
+func (m *Machine) layOutDisks() {
+	m.devices.LayOutDisks(blockdev.Installation{
+		Role:            m.node.Role,
+		Reinstall:       m.generation > 0,
+		MountContainerd: m.c.Release() >= CSM16,
+		CreateOSD:       func(d *blockdev.Device) { blockdev.LayOutOSD(d, cephFSID, m.c.newOSD(m.node.Name)) },
+	})
+}
