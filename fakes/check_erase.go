@@ -199,8 +199,8 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 
 // checkDestroyedOSDs checks the OSDs of a node after a boot that erased the node's disks.
 func (c *Cluster) checkDestroyedOSDs(node string) {
-	for _, id := range c.osdsOf(node) {
-		if !c.ceph.osds[id].moved {
+	for _, id := range c.ceph.OSDsOf(node) {
+		if !c.ceph.IsMoved(id) {
 			c.addViolation("I3", "a boot of %s destroyed osd.%d, which had the only copy of its data", node, id)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/backup"
 	"github.com/ncnkit/lifecycle/etcd"
+	"github.com/ncnkit/lifecycle/fakes/internal/memceph"
 	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
 	"github.com/ncnkit/lifecycle/fakes/membss"
 	"github.com/ncnkit/lifecycle/fakes/memcompute"
@@ -66,7 +67,7 @@ type Cluster struct {
 	kube               *memkube.Cluster
 	etcd               *memetcd.Cluster
 	initialEtcdMembers []etcd.Member // of the masters, in the beginning
-	ceph               cephCluster
+	ceph               *memceph.Cluster
 	compute            *memcompute.Cluster
 	objects            map[string]storedObject
 	faults             []*fault
@@ -141,6 +142,7 @@ func New(layout Layout) *Cluster {
 	}
 	c.watchedJournal = c.journal
 	c.addReleaseImages()
+	c.ceph = memceph.New(cephHosts{c}, &c.clock, layout.Boot)
 	c.bss = membss.New(c.clock.Now)
 	nodes := slices.Clone(layout.Nodes)
 	slot := 0

@@ -162,7 +162,10 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 		return m.runCSMScript(cmd.Args[1:], stderr)
 	case "ncn.ceph-status", "ncn.ceph-noout", "ncn.ceph-key", "ncn.ceph-return", "ncn.ceph-monitoring",
 		"ncn.ceph-osds", "ncn.ceph-empty", "ncn.ceph-osd", "ncn.ceph-images", "ncn.ceph-archive":
-		return c.runCephScript(cmd.Name, cmd.Args, stdout, stderr)
+		if status := c.ceph.RunScript(cmd.Name, cmd.Args, stdout, stderr); status != 0 {
+			return &exitError{status}
+		}
+		return nil
 	case "ncn.http-status", "ncn.has-resource", "ncn.api-restart", "ncn.s3-balancer", "ncn.admin-conf", "ncn.admin-conf-install",
 		"ncn.public-keys", "ncn.spire-join":
 		return m.runServiceScript(cmd.Name, cmd.Args, stdin, stdout, stderr)

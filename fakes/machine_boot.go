@@ -157,7 +157,7 @@ func (m *Machine) clearSystemState() {
 	m.disabled, m.cephFiles = nil, nil
 	m.devices.ForgetInactiveVolumes()
 	if m.node.Role == lifecycle.Storage {
-		m.c.setCephRunning(m.node.Name, false)
+		m.c.ceph.SetRunning(m.node.Name, false)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
+	"github.com/ncnkit/lifecycle/fakes/internal/memceph"
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
@@ -189,6 +190,6 @@ func (m *Machine) layOutDisks() {
 		Role:            m.node.Role,
 		Reinstall:       m.generation > 0,
 		MountContainerd: m.c.Release() >= CSM16,
-		CreateOSD:       func(d *blockdev.Device) { blockdev.LayOutOSD(d, cephFSID, m.c.newOSD(m.node.Name)) },
+		CreateOSD:       func(d *blockdev.Device) { blockdev.LayOutOSD(d, memceph.FSID, m.c.ceph.AddOSD(m.node.Name)) },
 	})
 }

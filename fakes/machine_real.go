@@ -38,7 +38,7 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 		case lifecycle.Master:
 			_ = m.c.etcd.Erase(m.node.Name)
 		case lifecycle.Storage:
-			m.c.setCephRunning(m.node.Name, false)
+			m.c.ceph.SetRunning(m.node.Name, false)
 		}
 	}
 	m.up, m.bootFinished, m.down = true, true, make(chan struct{})

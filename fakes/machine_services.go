@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ncnkit/lifecycle"
+	"github.com/ncnkit/lifecycle/fakes/internal/memceph"
 )
 
 const (
@@ -83,7 +84,7 @@ func (m *Machine) CephUnits() (units []string) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	for _, daemon := range m.cephDaemons() {
-		units = append(units, "ceph-"+cephFSID+"@"+daemon)
+		units = append(units, "ceph-"+memceph.FSID+"@"+daemon)
 	}
 	return units
 }
@@ -189,7 +190,7 @@ func (m *Machine) setService(unit string, on bool) {
 	m.hasPods = m.hasPods || on && unit == "kubelet.service"
 	if unit == cephTarget {
 		_, err := m.statFile(cephConfig) // Ceph does not start without its files
-		m.c.setCephRunning(m.node.Name, on && err == nil)
+		m.c.ceph.SetRunning(m.node.Name, on && err == nil)
 	}
 	switch {
 	case unit != etcdUnit || m.node.Role != lifecycle.Master:
@@ -205,4 +206,12 @@ func (m *Machine) ServiceEnabled(unit string) bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return !m.disabled[unit]
+}
+
+// addAuthorizedKey simulates authorize.sh.
+func (m *Machine) addAuthorizedKey(key string) {
+	const file = "/root/.ssh/authorized_keys"
+	if old, _ := m.readFile(file); !strings.Contains(string(old), key+"\n") {
+		m.putFile(file, string(old)+key+"\n", 0o600)
+	}
 }

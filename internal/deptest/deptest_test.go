@@ -110,11 +110,12 @@ func TestAllowedImports(t *testing.T) {
 		"crus/direct":          {"", "journal", "power", "bss", "crus"},
 		"maintenance":          {"", "job", "job/rollout", "ncn", "internal/shell"},
 
-		"fakes": {"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/services", "internal/rpmfile", "fakes/membss", "fakes/memetcd", "fakes/internal/cmdline", "fakes/internal/labelsel", "fakes/internal/stableid", "fakes/memkube", "fakes/internal/simenv", "fakes/memcompute", "fakes/blockdev"},
+		"fakes": {"", "journal", "power", "bss", "backup", "kube", "etcd", "crus", "ncn", "ncn/services", "internal/rpmfile", "fakes/membss", "fakes/memetcd", "fakes/internal/cmdline", "fakes/internal/labelsel", "fakes/internal/stableid", "fakes/memkube", "fakes/internal/simenv", "fakes/memcompute", "fakes/blockdev", "fakes/internal/memceph"},
 
 		"fakes/internal/cmdline":  {},
 		"fakes/internal/labelsel": {"kube"},
 		"fakes/internal/simenv":   {""},
+		"fakes/internal/memceph":  {"fakes/blockdev", "fakes/internal/simenv"},
 		"fakes/internal/stableid": {},
 
 		"fakes/membss":     {"", "bss", "fakes/internal/stableid"},

@@ -1,4 +1,4 @@
-package fakes
+package memceph
 
 import (
 	"cmp"
@@ -9,12 +9,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/ncnkit/lifecycle"
 	"github.com/ncnkit/lifecycle/fakes/blockdev"
 )
 
-// formatCephHealth returns the output of `ceph health detail`.
-func (c *Cluster) formatCephHealth() string {
+// formatHealth returns the output of `ceph health detail`.
+func (c *Cluster) formatHealth() string {
 	var warnings []string
 	detail := ""
 	warn := func(code, summary string, lines ...string) {
@@ -26,19 +25,19 @@ func (c *Cluster) formatCephHealth() string {
 	}
 	quorum, monitors := c.monitorQuorum()
 	var missing, osds, hosts, flags []string
-	for rank, node := range c.storageNodes() {
-		if c.ceph.noout[node] {
+	for rank, node := range c.hosts.StorageNodes() {
+		if c.noout[node] {
 			flags = append(flags, "host "+node+" has flags noout")
 		}
-		if c.isCephRunning(node) {
+		if c.IsRunning(node) {
 			continue
 		}
 		if rank < monitors {
 			missing = append(missing, fmt.Sprintf("mon.%s (rank %d) addr v2:10.252.1.%d:3300/0 is down (out of quorum)", node, rank, rank+1))
 		}
 		before := len(osds)
-		for _, id := range c.osdsOf(node) {
-			if !c.ceph.osds[id].out {
+		for _, id := range c.OSDsOf(node) {
+			if !c.osds[id].out {
 				osds = append(osds, fmt.Sprintf("osd.%d (root=default,host=%s) is down", id, node))
 			}
 		}
@@ -62,8 +61,8 @@ func (c *Cluster) formatCephHealth() string {
 		}
 		warn("OSD_HOST_DOWN", fmt.Sprintf("%d host%s (%d osds) down", len(hosts), plural, len(osds)), hosts...)
 	}
-	if c.ceph.crashes > 0 {
-		warn("RECENT_CRASH", fmt.Sprintf("%d daemons have recently crashed", c.ceph.crashes))
+	if c.crashes > 0 {
+		warn("RECENT_CRASH", fmt.Sprintf("%d daemons have recently crashed", c.crashes))
 	}
 	if len(warnings) == 0 {
 		return "HEALTH_OK\n"
@@ -71,39 +70,38 @@ func (c *Cluster) formatCephHealth() string {
 	return "HEALTH_WARN " + strings.Join(warnings, "; ") + "\n" + detail
 }
 
-// runCephCommand simulates the commands of Ceph 16 that ncn uses. testdata/ceph.txt has the answers of a real cluster.
-func (c *Cluster) runCephCommand(args ...string) (stdout, stderr string, status int) {
+// RunCommand simulates the commands of Ceph 16 that ncn uses. fakes/testdata/ceph.txt has the answers of a real cluster.
+func (c *Cluster) RunCommand(args ...string) (stdout, stderr string, status int) {
 	if len(args) == 0 {
 		return "", "ceph: no command is given\n", 1
 	}
 	line, last := strings.Join(args, " "), args[len(args)-1]
-	node := c.machines[last]
-	known := node != nil && node.node.Role == lifecycle.Storage
+	known := slices.Contains(c.hosts.StorageNodes(), last)
 	begins := func(prefix string) bool { return strings.HasPrefix(line, prefix) }
 	switch {
 	case line == "fsid":
-		return cephFSID + "\n", "", 0
+		return FSID + "\n", "", 0
 	case line == "health":
-		summary, _, _ := strings.Cut(c.formatCephHealth(), "\n")
+		summary, _, _ := strings.Cut(c.formatHealth(), "\n")
 		return summary + "\n", "", 0
 	case line == "health detail":
-		return c.formatCephHealth(), "", 0
+		return c.formatHealth(), "", 0
 	case begins("mon ok-to-stop "):
 		return c.monitorOKToStop(last)
 	case begins("osd set-group noout "), begins("osd unset-group noout "):
 		if !known {
 			return "", fmt.Sprintf("Error EINVAL: unable to parse osd id or crush node or device class: %q. \n", last), 22
 		}
-		if c.ceph.noout == nil {
-			c.ceph.noout = map[string]bool{}
+		if c.noout == nil {
+			c.noout = map[string]bool{}
 		}
-		c.ceph.noout[last] = args[1] == "set-group"
+		c.noout[last] = args[1] == "set-group"
 		return "", "", 0
 	case begins("osd ls-tree "):
 		if !known {
 			return "", fmt.Sprintf("Error ENOENT: %q does not exist\n", last), 2
 		}
-		for _, id := range c.osdsOf(last) {
+		for _, id := range c.OSDsOf(last) {
 			stdout += fmt.Sprintln(id)
 		}
 		return stdout, "", 0
@@ -114,16 +112,16 @@ func (c *Cluster) runCephCommand(args ...string) (stdout, stderr string, status 
 	case line == "osd pool ls detail --format json":
 		return fmt.Sprintf("\n[{\"pool_id\":2,\"pool_name\":\"data\",\"size\":%d}]", cephCopies), "", 0
 	case begins("osd "):
-		return c.runCephOSDCommand(args[1], args[2:])
+		return c.runOSDCommand(args[1], args[2:])
 	case line == "cephadm get-pub-key":
 		return cephKey + "\n", "", 0
 	case line == "crash archive-all":
-		c.ceph.crashes = 0
+		c.crashes = 0
 		return "", "", 0
 	case begins("config "):
-		return c.runCephConfigCommand(args[1:])
+		return c.runConfigCommand(args[1:])
 	case begins("orch "):
-		return c.runCephOrchCommand(args[1:])
+		return c.runOrchCommand(args[1:])
 	}
 	return "", "no valid command found\nError EINVAL: invalid command\n", 22
 }
@@ -138,10 +136,10 @@ func (c *Cluster) monitorOKToStop(node string) (stdout, stderr string, status in
 }
 
 func (c *Cluster) formatOSDDump() string {
-	out := "epoch 7\nfsid " + cephFSID + "\n"
-	for _, id := range slices.Sorted(maps.Keys(c.ceph.osds)) {
-		osd, state, use := c.ceph.osds[id], "up  ", "in  weight 1"
-		if !c.isCephRunning(osd.node) {
+	out := "epoch 7\nfsid " + FSID + "\n"
+	for _, id := range slices.Sorted(maps.Keys(c.osds)) {
+		osd, state, use := c.osds[id], "up  ", "in  weight 1"
+		if !c.IsRunning(osd.node) {
 			state = "down"
 		}
 		if osd.out {
@@ -165,14 +163,14 @@ func (c *Cluster) formatOSDTree() string {
 		Status   string  `json:"status,omitempty"`
 	}
 	var nodes []item
-	for i, node := range c.storageNodes() {
-		nodes = append(nodes, item{ID: -2 - i, Name: node, Type: "host", Weight: -1, Children: c.osdsOf(node)})
-		for _, id := range c.osdsOf(node) {
+	for i, node := range c.hosts.StorageNodes() {
+		nodes = append(nodes, item{ID: -2 - i, Name: node, Type: "host", Weight: -1, Children: c.OSDsOf(node)})
+		for _, id := range c.OSDsOf(node) {
 			osd := item{ID: id, Name: fmt.Sprintf("osd.%d", id), Type: "osd", Status: "up"}
-			if !c.isCephRunning(node) {
+			if !c.IsRunning(node) {
 				osd.Status = "down"
 			}
-			if !c.ceph.osds[id].out {
+			if !c.osds[id].out {
 				osd.Weight, osd.Size, osd.Used = 1, blockdev.OSDDiskSize>>10, blockdev.OSDDiskSize>>12
 			}
 			nodes = append(nodes, osd)
@@ -182,8 +180,8 @@ func (c *Cluster) formatOSDTree() string {
 	return "\n" + string(out) + "\n"
 }
 
-// runCephOSDCommand simulates `ceph osd` commands with OSD numbers.
-func (c *Cluster) runCephOSDCommand(verb string, args []string) (stdout, stderr string, status int) {
+// runOSDCommand simulates `ceph osd` commands with OSD numbers.
+func (c *Cluster) runOSDCommand(verb string, args []string) (stdout, stderr string, status int) {
 	var ids []int
 	for _, arg := range args {
 		if id, err := strconv.Atoi(arg); err == nil {
@@ -196,7 +194,7 @@ func (c *Cluster) runCephOSDCommand(verb string, args []string) (stdout, stderr 
 		return c.osdsOKToStop(ids, list)
 	case "safe-to-destroy":
 		for _, id := range ids {
-			if osd := c.ceph.osds[id]; osd != nil && !osd.moved {
+			if osd := c.osds[id]; osd != nil && !osd.moved {
 				return "", fmt.Sprintf("Error EBUSY: OSD(s) %s have 14 pgs currently mapped to them. \n", list), 16
 			}
 		}
@@ -207,16 +205,16 @@ func (c *Cluster) runCephOSDCommand(verb string, args []string) (stdout, stderr 
 		}
 		return "", stderr + "\n", 0
 	case "purge":
-		osd := c.ceph.osds[ids[0]]
+		osd := c.osds[ids[0]]
 		switch {
 		case osd == nil:
 			return "", fmt.Sprintf("osd.%d does not exist\n", ids[0]), 0
-		case c.isCephRunning(osd.node):
+		case c.IsRunning(osd.node):
 			return "", fmt.Sprintf("Error EBUSY: osd.%d is not `down`.\n", ids[0]), 16
 		case !osd.moved:
 			return "", fmt.Sprintf("Error EBUSY: OSD(s) %d have 14 pgs currently mapped to them. \n", ids[0]), 16
 		}
-		delete(c.ceph.osds, ids[0])
+		delete(c.osds, ids[0])
 		return "", fmt.Sprintf("purged osd.%d\n", ids[0]), 0
 	}
 	return "", "Error EINVAL: invalid command\n", 22
@@ -225,7 +223,7 @@ func (c *Cluster) runCephOSDCommand(verb string, args []string) (stdout, stderr 
 // markOSDInOrOut simulates `ceph osd in` and `ceph osd out`. The data of an OSD that is out move to other nodes, if enough other nodes
 // have OSDs.
 func (c *Cluster) markOSDInOrOut(id int, verb string) string {
-	osd := c.ceph.osds[id]
+	osd := c.osds[id]
 	switch {
 	case osd == nil:
 		return fmt.Sprintf("osd.%d does not exist. ", id)
@@ -233,10 +231,10 @@ func (c *Cluster) markOSDInOrOut(id int, verb string) string {
 		return fmt.Sprintf("osd.%d is already %s. ", id, verb)
 	}
 	osd.out, osd.moved = verb == "out", false
-	c.clock.ScheduleAfter(c.layout.Boot, func() {
+	c.clock.ScheduleAfter(c.moveTime, func() {
 		hosts := map[string]bool{}
-		for _, other := range c.ceph.osds {
-			if !other.out && c.isCephRunning(other.node) {
+		for _, other := range c.osds {
+			if !other.out && c.IsRunning(other.node) {
 				hosts[other.node] = true
 			}
 		}
@@ -248,13 +246,13 @@ func (c *Cluster) markOSDInOrOut(id int, verb string) string {
 // osdsOKToStop simulates `ceph osd ok-to-stop`: the OSDs of at most one node may be missing.
 func (c *Cluster) osdsOKToStop(ids []int, list string) (stdout, stderr string, status int) {
 	missing, more := map[string]bool{}, false
-	for id, osd := range c.ceph.osds {
+	for id, osd := range c.osds {
 		if osd.moved {
 			continue
 		}
-		if stops := slices.Contains(ids, id); stops || !c.isCephRunning(osd.node) {
+		if stops := slices.Contains(ids, id); stops || !c.IsRunning(osd.node) {
 			missing[osd.node] = true
-			more = more || stops && c.isCephRunning(osd.node)
+			more = more || stops && c.IsRunning(osd.node)
 		}
 	}
 	ok := !more || len(missing) < 2
@@ -265,27 +263,26 @@ func (c *Cluster) osdsOKToStop(ids []int, list string) (stdout, stderr string, s
 	return stdout, "", 0
 }
 
-// runCephOrchCommand simulates `ceph orch` commands.
-func (c *Cluster) runCephOrchCommand(args []string) (stdout, stderr string, status int) {
+// runOrchCommand simulates `ceph orch` commands.
+func (c *Cluster) runOrchCommand(args []string) (stdout, stderr string, status int) {
 	line := strings.Join(args, " ")
 	last := args[len(args)-1]
 	switch {
 	case strings.HasPrefix(line, "apply "):
-		if !slices.Contains(c.ceph.services, last) {
-			c.ceph.services = append(c.ceph.services, last)
+		if !slices.Contains(c.services, last) {
+			c.services = append(c.services, last)
 		}
 		return "Scheduled " + last + " update...\n", "", 0
-	case strings.HasPrefix(line, "host add ") && c.machines[last] != nil:
-		m := c.machines[last]
-		if keys, _ := m.readFile("/root/.ssh/authorized_keys"); m.hardware == nil && !strings.Contains(string(keys), cephKey) {
+	case strings.HasPrefix(line, "host add ") && c.hosts.Exists(last):
+		if !c.hosts.AcceptsKey(last, cephKey) {
 			return "", "Error EINVAL: Failed to connect to " + last + "\n", 22
 		}
-		m.makeOSDs()
+		c.hosts.CreateOSDs(last)
 		return "Added host '" + last + "' with addr '10.252.1.1'\n", "", 0
 	case strings.HasPrefix(line, "ps "):
 		var daemons []string
-		if m := c.machines[args[1]]; m != nil {
-			daemons = m.cephDaemons()
+		if c.hosts.Exists(args[1]) {
+			daemons = c.hosts.Daemons(args[1])
 		}
 		if len(daemons) == 0 {
 			return "No daemons reported\n", "", 0
@@ -296,9 +293,9 @@ func (c *Cluster) runCephOrchCommand(args []string) (stdout, stderr string, stat
 		}
 		return stdout, "", 0
 	case strings.HasPrefix(line, "daemon redeploy "):
-		for _, node := range c.storageNodes() {
-			if m := c.machines[node]; m.up && slices.Contains(m.cephDaemons(), last) {
-				c.setCephRunning(node, true)
+		for _, node := range c.hosts.StorageNodes() {
+			if c.hosts.IsUp(node) && slices.Contains(c.hosts.Daemons(node), last) {
+				c.SetRunning(node, true)
 				return fmt.Sprintf("Scheduled to redeploy %s on host '%s'\n", last, node), "", 0
 			}
 		}
@@ -307,25 +304,25 @@ func (c *Cluster) runCephOrchCommand(args []string) (stdout, stderr string, stat
 	return "", "Error EINVAL: invalid command\n", 22
 }
 
-// cephImageOptions are the options of Ceph that name container images.
-func cephImageOptions() []string {
+// imageOptions are the options of Ceph that name container images.
+func imageOptions() []string {
 	const prefix = "mgr/cephadm/container_image_"
 	return []string{"container_image", prefix + "prometheus", prefix + "node_exporter", prefix + "alertmanager", prefix + "grafana"}
 }
 
-// runCephConfigCommand simulates `ceph config get WHO OPTION` and `set WHO OPTION VALUE` for images. By default,
+// runConfigCommand simulates `ceph config get WHO OPTION` and `set WHO OPTION VALUE` for images. By default,
 // the images are in Nexus (docs-csm, storage.add-node-to-ceph.yaml).
-func (c *Cluster) runCephConfigCommand(args []string) (stdout, stderr string, status int) {
+func (c *Cluster) runConfigCommand(args []string) (stdout, stderr string, status int) {
 	switch {
 	case len(args) == 3 && args[0] == "get":
 		_, daemon, _ := strings.Cut(args[2], "container_image_")
 		inNexus := "registry.local/artifactory.algol60.net/csm-docker/stable/quay.io/ceph/" + cmp.Or(daemon, "ceph") + ":v1"
-		return cmp.Or(c.ceph.config[args[2]], inNexus) + "\n", "", 0
+		return cmp.Or(c.config[args[2]], inNexus) + "\n", "", 0
 	case len(args) == 4 && args[0] == "set":
-		if c.ceph.config == nil {
-			c.ceph.config = map[string]string{}
+		if c.config == nil {
+			c.config = map[string]string{}
 		}
-		c.ceph.config[args[2]] = args[3]
+		c.config[args[2]] = args[3]
 		return "", "", 0
 	}
 	return "", "Error EINVAL: invalid command\n", 22

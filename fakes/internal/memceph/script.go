@@ -1,4 +1,4 @@
-package fakes
+package memceph
 
 import (
 	"fmt"
@@ -7,27 +7,26 @@ import (
 	"strings"
 )
 
-// runCephScript simulates ncn's scripts that call ceph.
-func (c *Cluster) runCephScript(name string, args []string, stdout, stderr io.Writer) error {
-	var failed error
+// RunScript simulates ncn's scripts that call ceph, and returns their exit status.
+func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer) (exitStatus int) {
 	ceph := func(args ...string) (string, bool) {
-		out, errs, status := c.runCephCommand(args...)
-		if status != 0 && failed == nil {
-			failed = &exitError{status}
+		out, errs, status := c.RunCommand(args...)
+		if status != 0 && exitStatus == 0 {
+			exitStatus = status
 			_, _ = io.WriteString(stderr, errs)
 		}
 		return out, status == 0
 	}
-	able := func(args ...string) bool { _, _, status := c.runCephCommand(args...); return status == 0 }
+	able := func(args ...string) bool { _, _, status := c.RunCommand(args...); return status == 0 }
 	switch name {
 	case "ncn.ceph-status":
-		c.printCephStatus(args[0], stdout)
+		c.printStatus(args[0], stdout)
 	case "ncn.ceph-noout":
 		ceph("osd", args[0]+"-group", "noout", args[1])
 	case "ncn.ceph-archive":
 		ceph("crash", "archive-all")
 	case "ncn.ceph-images":
-		for _, option := range cephImageOptions() {
+		for _, option := range imageOptions() {
 			out, _ := ceph("config", "get", "mgr", option)
 			_, _ = io.WriteString(stdout, out)
 		}
@@ -42,7 +41,7 @@ func (c *Cluster) runCephScript(name string, args []string, stdout, stderr io.Wr
 		if args = append([]string{"osd", "safe-to-destroy"}, args...); able(args...) {
 			fmt.Fprintln(stdout, "empty")
 		} else {
-			_, why, _ := c.runCephCommand(args...)
+			_, why, _ := c.RunCommand(args...)
 			_, _ = io.WriteString(stdout, why)
 		}
 	case "ncn.ceph-osd":
@@ -59,9 +58,9 @@ func (c *Cluster) runCephScript(name string, args []string, stdout, stderr io.Wr
 		if _, ok := ceph("orch", "host", "add", args[0]); !ok {
 			break
 		}
-		daemons := c.machines[args[0]].cephDaemons()
+		daemons := c.hosts.Daemons(args[0])
 		if len(daemons) == 0 {
-			return &exitError{65}
+			return 65
 		}
 		for _, daemon := range daemons {
 			ceph("orch", "daemon", "redeploy", daemon)
@@ -70,12 +69,12 @@ func (c *Cluster) runCephScript(name string, args []string, stdout, stderr io.Wr
 		ceph("orch", "apply", "node-exporter")
 		ceph("orch", "apply", "alertmanager")
 	}
-	return failed
+	return exitStatus
 }
 
-// printCephStatus simulates ceph-status.sh.
-func (c *Cluster) printCephStatus(node string, stdout io.Writer) {
-	health := c.formatCephHealth()
+// printStatus simulates ceph-status.sh.
+func (c *Cluster) printStatus(node string, stdout io.Writer) {
+	health := c.formatHealth()
 	summary, _, _ := strings.Cut(health, "\n")
 	fmt.Fprintln(stdout, "health "+summary)
 	for line := range strings.Lines(health) {
@@ -83,7 +82,7 @@ func (c *Cluster) printCephStatus(node string, stdout io.Writer) {
 			_, _ = io.WriteString(stdout, line)
 		}
 	}
-	ids := c.osdsOf(node)
+	ids := c.OSDsOf(node)
 	list := strings.Trim(fmt.Sprint(ids), "[]")
 	fmt.Fprintln(stdout, "osds "+list)
 	_, _, monitor := c.monitorOKToStop(node)
@@ -93,30 +92,13 @@ func (c *Cluster) printCephStatus(node string, stdout io.Writer) {
 	if strings.Contains(health, node) {
 		fmt.Fprintln(stdout, "blamed")
 	}
-	if c.ceph.crashes > 0 {
+	if c.crashes > 0 {
 		fmt.Fprintln(stdout, "crashed")
 	}
-	if c.ceph.noout[node] {
+	if c.noout[node] {
 		fmt.Fprintln(stdout, "noout")
 	}
-	if len(ids) == 0 && !slices.Contains(c.monitorNodes(), node) || c.isCephRunning(node) {
+	if len(ids) == 0 && !slices.Contains(c.monitorNodes(), node) || c.IsRunning(node) {
 		fmt.Fprintln(stdout, "up")
-	}
-}
-
-// removeOSDFiles simulates osds-remove-files.sh.
-func (m *Machine) removeOSDFiles(fsid string, osds []string) {
-	for _, osd := range osds {
-		for _, name := range m.filesUnder("/var/lib/ceph/" + fsid + "/osd." + osd) {
-			delete(m.files, name)
-		}
-	}
-}
-
-// addAuthorizedKey simulates authorize.sh.
-func (m *Machine) addAuthorizedKey(key string) {
-	const file = "/root/.ssh/authorized_keys"
-	if old, _ := m.readFile(file); !strings.Contains(string(old), key+"\n") {
-		m.putFile(file, string(old)+key+"\n", 0o600)
 	}
 }

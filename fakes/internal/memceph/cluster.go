@@ -1,0 +1,127 @@
+// Package memceph simulates the Ceph cluster on the storage nodes of a fakes.Cluster, its command
+// line, and the scripts of package ncn that call it. The caller holds the cluster's lock.
+package memceph
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ncnkit/lifecycle/fakes/internal/simenv"
+)
+
+// FSID is the ID of the Ceph cluster.
+const FSID = "8f54f12c-5fe1-4f4e-9cb0-8102f2134aee"
+
+const (
+	cephKey    = "ssh-rsa AAAA-of-ceph ceph-" + FSID
+	cephCopies = 3
+)
+
+// Hosts gives Ceph access to the machines, by node name.
+type Hosts interface {
+	// StorageNodes returns the storage nodes, sorted. The caller may change the slice.
+	StorageNodes() []string
+	// Exists reports whether there is a machine of that name, of any role.
+	Exists(node string) bool
+	// IsUp reports whether the machine's operating system answers.
+	IsUp(node string) bool
+	// AcceptsKey reports whether root can log in with the public key.
+	AcceptsKey(node, key string) bool
+	// Daemons returns the daemons whose files are on the machine.
+	Daemons(node string) []string
+	// CreateOSDs starts to create OSDs on the machine's empty disks.
+	CreateOSDs(node string)
+}
+
+// Cluster simulates the Ceph cluster of the storage nodes, as far as its command line shows and changes it. The first three
+// nodes run a monitor each. The pools have three copies of the data, each on another node.
+type Cluster struct {
+	hosts    Hosts
+	clock    *simenv.Clock
+	moveTime time.Duration
+
+	noout    map[string]bool // nodes with the flag noout
+	down     map[string]bool // nodes whose daemons do not run
+	osds     map[int]*cephOSD
+	services []string          // deployed services
+	config   map[string]string // options that were set
+	crashes  int               // reports that are not archived
+}
+
+// cephOSD is an OSD in Ceph's list.
+type cephOSD struct {
+	node  string
+	out   bool
+	moved bool // the data were moved to other OSDs
+}
+
+// New returns a cluster without OSDs. Moving the data of an OSD to other nodes takes moveTime.
+func New(hosts Hosts, clock *simenv.Clock, moveTime time.Duration) *Cluster {
+	return &Cluster{hosts: hosts, clock: clock, moveTime: moveTime}
+}
+
+// AddOSD adds an OSD in use, and returns its number.
+func (c *Cluster) AddOSD(node string) int {
+	id := 0
+	for c.osds[id] != nil {
+		id++
+	}
+	if c.osds == nil {
+		c.osds = map[int]*cephOSD{}
+	}
+	c.osds[id] = &cephOSD{node: node}
+	return id
+}
+
+// DownNodes returns the storage nodes whose daemons do not run.
+func (c *Cluster) DownNodes() []string {
+	return slices.DeleteFunc(c.hosts.StorageNodes(), c.IsRunning)
+}
+
+// IsRunning reports whether the daemons of a node run.
+func (c *Cluster) IsRunning(node string) bool { return c.hosts.IsUp(node) && !c.down[node] }
+
+// monitorNodes returns the nodes that have a monitor.
+func (c *Cluster) monitorNodes() []string {
+	nodes := c.hosts.StorageNodes()
+	return nodes[:min(3, len(nodes))]
+}
+
+// monitorQuorum returns the nodes whose monitors are in quorum, and how many monitors there are.
+func (c *Cluster) monitorQuorum() (quorum []string, all int) {
+	nodes := c.monitorNodes()
+	for _, node := range nodes {
+		if c.IsRunning(node) {
+			quorum = append(quorum, node)
+		}
+	}
+	return quorum, len(nodes)
+}
+
+// OSDsOf returns the OSDs of a node, according to Ceph.
+func (c *Cluster) OSDsOf(node string) (ids []int) {
+	for _, id := range slices.Sorted(maps.Keys(c.osds)) {
+		if c.osds[id].node == node {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
+// SetRunning starts or stops the daemons of a node.
+func (c *Cluster) SetRunning(node string, runs bool) {
+	if c.down == nil {
+		c.down = map[string]bool{}
+	}
+	c.down[node] = !runs
+}
+
+// IsMoved reports whether the data of an existing OSD were moved to other OSDs.
+func (c *Cluster) IsMoved(osd int) bool { return c.osds[osd].moved }
+
+// Services returns the services deployed with `ceph orch apply`, in the order of the commands.
+func (c *Cluster) Services() []string { return slices.Clone(c.services) }
+
+// ReportCrash adds a crash report, about which Ceph warns until the report is archived.
+func (c *Cluster) ReportCrash() { c.crashes++ }
