@@ -65,6 +65,8 @@
 //	fakes/      one consistent cluster in memory, for the tests of programs that use this module
 //	    fakehttp/ fakessh/ fakebmc/ fakekube/ fakeetcd/   the same cluster on the wire
 //	    membss/ memetcd/   its boot parameter store and its etcd, usable on their own
+//	    memkube/ memcompute/ blockdev/   its Kubernetes; its compute nodes with Slurm and BOS; its disks
+//	    internal/   its clock, its Ceph, and small helpers
 //	    sim/        the simulator: seeded schedules, crashes, faults
 //	power/powertest/, bss/bsstest/, backup/backuptest/, kube/kubetest/, etcd/etcdtest/, crus/crustest/, bootsrv/bootsrvtest/
 //	            conformance suites for implementations of the interfaces

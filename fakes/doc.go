@@ -115,21 +115,31 @@
 //
 // # Source files
 //
-//	cluster.go, clock.go   Layout, Cluster, and its timers
+//	cluster.go             Layout and Cluster
 //	call.go, fault.go      the path of each call: hooks, injected faults, the record
 //	check*.go              the invariants
 //	outage.go, snapshot.go nodes that are out of service; a node's state as text
-//	machine*.go            one node: power, boot, files, services, packages, real hardware
-//	disk*.go               block devices, their layout by role, and the commands that change them
+//	machine*.go            one node: power, boot, disks, files, services, packages, real hardware
 //	exec*.go               the command runner, and the simulated scripts of this module
-//	kube*.go               the API server, the controllers, and the actions of administrators
-//	etcd.go, ceph*.go      the masters' etcd; the storage nodes' Ceph
 //	csm_*.go               the services and releases of CSM: BSS, CFS, CPS, HSM, goss, images, credentials
-//	compute*.go            compute nodes, BOS and Slurm
 //	backup_store.go        the object store
+//	kube.go, compute.go,   the connections between the cluster and the models below
+//	etcd.go, ceph.go
 //
-// Two models have no ties to the cluster, and are packages of their own: [fakes/membss] and [fakes/memetcd].
+// The larger models are packages of their own, which do not import this one. Tests reach all of them
+// through a [Cluster]:
 //
+//   - [fakes/memkube]: the API server of Kubernetes, its controllers, and the actions of administrators
+//   - [fakes/memcompute]: compute nodes, Slurm, BOS and the groups of HSM
+//   - [fakes/blockdev]: block devices, their layout by role, and the commands that change them
+//   - [fakes/membss]: the boot parameter store
+//   - [fakes/memetcd]: the masters' etcd
+//   - internal/memceph: the storage nodes' Ceph, and its command line
+//   - internal/simenv: the clock, lock, faults and violations that the models share
+//
+// [fakes/memkube]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/memkube
+// [fakes/memcompute]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/memcompute
+// [fakes/blockdev]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/blockdev
 // [fakes/membss]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/membss
 // [fakes/memetcd]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/memetcd
 // [fakes/fakekube]: https://pkg.go.dev/github.com/ncnkit/lifecycle/fakes/fakekube
