@@ -18,7 +18,7 @@ type conn struct {
 	machine *fakes.Machine
 	remote  string
 	raw     net.Conn
-	boot    context.Context // ends when the machine goes down
+	boot    bootSession     // ends when the machine goes down
 	alive   context.Context // ends when the connection or boot does
 }
 
@@ -30,12 +30,12 @@ func (s *Server) serveConn(node string, raw net.Conn) {
 	if m == nil {
 		return
 	}
-	boot := s.bootContext(m)
-	if boot == nil {
+	boot, up := s.currentBoot(m)
+	if !up {
 		s.reportEvent(Event{Type: Refused, Node: node, Remote: remote})
 		return
 	}
-	defer context.AfterFunc(boot, func() { _ = raw.Close() })()
+	defer context.AfterFunc(boot.ctx, func() { _ = raw.Close() })()
 	s.reportEvent(Event{Type: Connected, Node: node, Remote: remote})
 	defer s.reportEvent(Event{Type: Closed, Node: node, Remote: remote})
 
@@ -48,7 +48,7 @@ func (s *Server) serveConn(node string, raw net.Conn) {
 	if err != nil {
 		return
 	}
-	alive, gone := context.WithCancel(boot)
+	alive, gone := context.WithCancel(boot.ctx)
 	c.alive = alive
 	defer gone()
 	s.wg.Go(func() {

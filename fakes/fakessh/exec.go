@@ -40,7 +40,7 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 	var exit exitStatus
 	status, cut := 0, false
 	switch {
-	case c.boot.Err() != nil:
+	case c.boot.hasEnded():
 		cut = true
 	case errors.As(err, &exit):
 		status = int(exit)
@@ -90,7 +90,7 @@ func (x *execution) runScript(text string) int {
 		_, _ = io.Copy(feed, &countingReader{r: x.ch, n: &x.in})
 	})
 	defer func() { _ = stdin.Close() }()
-	sh := x.c.s.newShell(x.c.boot, x.c.machine)
+	sh := x.c.s.newShell(x.c.boot.ctx, x.c.machine)
 	defer sh.unregisterProcess()
 	return sh.runProgram(program{name: "sh", text: text}, streams{
 		in:  stdin,

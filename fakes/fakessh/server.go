@@ -161,16 +161,16 @@ type bootSession struct {
 	ctx  context.Context
 }
 
-// bootContext returns a context that ends with the machine's present boot, or nil when the machine is down.
-func (s *Server) bootContext(m *fakes.Machine) context.Context {
+// currentBoot returns the machine's present boot, and reports whether the machine is up.
+func (s *Server) currentBoot(m *fakes.Machine) (boot bootSession, up bool) {
 	down := m.Down() // call Down before Up, so that a shutdown between the calls is noticed
 	if !m.Up() {
-		return nil
+		return bootSession{}, false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if b := s.boots[m]; b.down == down {
-		return b.ctx
+		return b, true
 	}
 	ctx, cancel := context.WithCancel(s.base)
 	s.boots[m] = bootSession{down, ctx}
@@ -181,7 +181,18 @@ func (s *Server) bootContext(m *fakes.Machine) context.Context {
 		case <-s.base.Done():
 		}
 	}()
-	return ctx
+	return s.boots[m], true
+}
+
+// hasEnded reports whether the machine went down, or the server was closed. The context alone is not
+// enough, because another goroutine cancels it.
+func (b bootSession) hasEnded() bool {
+	select {
+	case <-b.down:
+		return true
+	default:
+		return b.ctx.Err() != nil
+	}
 }
 
 // delayClose delays the end of Close until release is called. ok is false if the Server is closed.
