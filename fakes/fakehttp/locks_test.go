@@ -56,7 +56,7 @@ func TestLocksConform(t *testing.T) {
 					t.Helper()
 					got, err := face(w, deputyKeys...).Locked(t.Context(), bmc)
 					require.NoError(t, err)
-					require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreFields(power.Lock{}, "By", "Why", "Remedy"), cmpopts.EquateApproxTime(time.Second)))
+					require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreFields(power.Lock{}, "By", "Reason", "Remedy"), cmpopts.EquateApproxTime(time.Second)))
 				}
 				sees(power.Lock{})
 				w.LockBMC("ncn-w001", "alice", "firmware")
