@@ -150,7 +150,7 @@ func TestComponentAnswers(t *testing.T) {
 		{name: "a page", v2: htmlPage, kind: lifecycle.Invalid, words: "check that its URL leads to the service"},
 		{name: "of other types", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"configured","enabled":"true"}`, kind: lifecycle.Invalid},
 		{name: "half an error", v2: `{"id":"x3000c0s7b0n0","configurationStatus":"failed","enabled":true,"errorCount":1.5}`, kind: lifecycle.Invalid},
-		{name: "huge", v2: `{"id":"` + strings.Repeat("x", 1<<20) + `"}`, kind: lifecycle.Invalid, words: "larger"},
+		{name: "huge", v2: `{"id":"` + strings.Repeat("x", 1<<20) + `"}`, kind: lifecycle.Invalid, words: "size limit"},
 	} {
 		bodies := map[int]string{2: tt.v2, 3: tt.v3}
 		if tt.v3 == "" {
