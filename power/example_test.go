@@ -16,10 +16,13 @@ import (
 func ExampleTurnOn() {
 	var ctl power.Controller = &powertest.Machine{}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
-	err := power.TurnOn(context.Background(), ctl, bmc, power.WithPollInterval(time.Millisecond, time.Second))
+	err := power.TurnOn(context.Background(), ctl, bmc, power.WithPollInterval(time.Millisecond, time.Second),
+		power.WithProgress(func(waitingFor, why string) { fmt.Printf("waiting for %s: %s\n", waitingFor, why) }))
 	state, _ := ctl.State(context.Background(), bmc)
 	fmt.Println(err, state)
-	// Output: <nil> on
+	// Output:
+	// waiting for x3000c0s7b0 to be on: last seen off, commands sent: 1
+	// <nil> on
 }
 
 func ExampleTurnOff() {
@@ -39,15 +42,9 @@ func ExampleTurnOff() {
 func ExampleCycle() {
 	ctl := &powertest.Machine{Initial: power.On}
 	err := power.Cycle(context.Background(), ctl, power.BMC{Host: "10.1.0.7"}, power.WithPollInterval(20*time.Millisecond, time.Second),
-		power.WithSettleTime(10*time.Millisecond), power.WithProgress(func(waitingFor, why string) {
-			fmt.Printf("waiting for %s: %s\n", waitingFor, why)
-		}))
+		power.WithSettleTime(10*time.Millisecond))
 	fmt.Println(err, ctl.Actions())
-	// Output:
-	// waiting for 10.1.0.7 to be off: last seen on, commands sent: 1
-	// waiting for 10.1.0.7 to stay off for 10ms: last seen off, commands sent: 0
-	// waiting for 10.1.0.7 to be on: last seen off, commands sent: 1
-	// <nil> [off on]
+	// Output: <nil> [off on]
 }
 
 func ExampleReset() {

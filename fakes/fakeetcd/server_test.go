@@ -19,7 +19,7 @@ func TestServer(t *testing.T) {
 	server, err := fakeetcd.Serve(world)
 	require.NoError(t, err)
 	defer func() { require.NoError(t, server.Close()) }()
-	cluster := etcdv3.New(etcdv3.Config{Endpoints: server.Endpoints(), Timeout: 2 * time.Second})
+	cluster := etcdv3.New(etcdv3.Config{Endpoints: server.Endpoints(), Timeout: time.Minute})
 	members, err := cluster.Members(t.Context())
 	require.NoError(t, err)
 	require.Equal(t, 1, etcd.FaultTolerance(members), "%+v", members)
@@ -31,6 +31,6 @@ func TestServer(t *testing.T) {
 
 	bmc := power.BMC{Host: world.Machine("ncn-m003").BMC()}
 	require.NoError(t, power.TurnOff(t.Context(), world.Power(), bmc, power.WithPollInterval(time.Millisecond, time.Millisecond)))
-	_, err = cluster.Members(t.Context())
+	_, err = etcdv3.New(etcdv3.Config{Endpoints: server.Endpoints(), Timeout: 2 * time.Second}).Members(t.Context())
 	require.Error(t, err, "one of three is left")
 }
