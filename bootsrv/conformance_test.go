@@ -395,7 +395,7 @@ func TestConformanceTransfer(t *testing.T) {
 		require.Eventually(t, func() bool {
 			first, second := l.get(t, target), l.get(t, target)
 			return first.header.Get("Etag") == second.header.Get("Etag")
-		}, 5*time.Second, 10*time.Millisecond, target)
+		}, time.Minute, 10*time.Millisecond, target)
 		whole := l.get(t, target)
 		tag := whole.header.Get("Etag")
 		require.NotEmpty(t, tag, target)

@@ -218,11 +218,11 @@ func TestDirVersionOfJustWrittenFile(t *testing.T) {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, "a"), []byte("b"), 0o644))
 		first, second := version(), version()
 		return first != second
-	}, 10*time.Second, time.Millisecond)
+	}, time.Minute, time.Millisecond)
 	require.Eventually(t, func() bool {
 		first, second := version(), version()
 		return first == second
-	}, 10*time.Second, 10*time.Millisecond)
+	}, time.Minute, 10*time.Millisecond)
 }
 
 // Names never leave the directory, whatever they are.

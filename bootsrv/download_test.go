@@ -121,7 +121,7 @@ func TestDownloadConvertsOnce(t *testing.T) {
 		s.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", target, nil))
 		first <- w.Code
 	}()
-	require.Eventually(t, func() bool { return c.calls.Load() == 1 }, 5*time.Second, time.Millisecond)
+	require.Eventually(t, func() bool { return c.calls.Load() == 1 }, time.Minute, time.Millisecond)
 	cancel()
 	<-first
 	var all sync.WaitGroup

@@ -213,7 +213,7 @@ func startLiveServer(tb testing.TB, cfg bootsrv.Config) *liveServer {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(tb, err)
 	h := s.HTTPServer("")
-	h.ReadHeaderTimeout = 2 * time.Second // tests do not wait for ten
+	h.ReadHeaderTimeout = time.Minute // on a busy machine, a client of TestStorm may be late
 	done := make(chan error, 1)
 	go func() { done <- h.Serve(l) }()
 	secure := httptest.NewTLSServer(s)
@@ -221,7 +221,7 @@ func startLiveServer(tb testing.TB, cfg bootsrv.Config) *liveServer {
 		require.NoError(tb, h.Close())
 		require.ErrorIs(tb, <-done, http.ErrServerClosed)
 		secure.Close()
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		require.NoError(tb, s.Close(ctx))
 	})
@@ -232,7 +232,7 @@ func startLiveServer(tb testing.TB, cfg bootsrv.Config) *liveServer {
 func requireNoGoroutines(tb testing.TB, others goleak.Option) {
 	tb.Helper()
 	err := goleak.Find(others)
-	for i := 0; err != nil && i < 10; i++ {
+	for i := 0; err != nil && i < 60; i++ {
 		err = goleak.Find(others)
 	}
 	require.NoError(tb, err)
@@ -246,13 +246,13 @@ type rawResponse struct {
 	last   bool // the server closes the connection
 }
 
-// sendRaw sends bytes as they are, and reads one answer within 5 seconds.
+// sendRaw sends bytes as they are, and reads one answer within a minute.
 func (l *liveServer) sendRaw(tb testing.TB, request string) rawResponse {
 	tb.Helper()
 	conn, err := net.Dial("tcp", l.addr)
 	require.NoError(tb, err)
 	defer conn.Close()
-	require.NoError(tb, conn.SetDeadline(time.Now().Add(5*time.Second)))
+	require.NoError(tb, conn.SetDeadline(time.Now().Add(time.Minute)))
 	_, _ = io.WriteString(conn, request) // what is refused early may not be read to its end
 	return readResponse(tb, conn, strings.HasPrefix(request, "HEAD "))
 }
@@ -435,7 +435,7 @@ func newTestServer(t *testing.T, cfg bootsrv.Config) *bootsrv.Server {
 	t.Helper()
 	s := bootsrv.New(cfg)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		require.NoError(t, s.Close(ctx))
 	})

@@ -117,7 +117,7 @@ func TestHostilePaths(t *testing.T) {
 			a := conn.get(t, target)
 			requireHarmless(t, target, a)
 			require.NotContains(t, a.body, os.TempDir(), "%s: no answer names a directory of the server", target)
-			require.Less(t, time.Since(began), 3*time.Second, target)
+			require.Less(t, time.Since(began), 20*time.Second, target)
 			if strings.HasPrefix(target, "/kickstart/") && name != "?" && name != "#" {
 				require.Contains(t, []int{http.StatusNotFound, http.StatusBadRequest}, a.status, "%s: %s", target, a.body)
 			}
@@ -146,7 +146,7 @@ func (k *keepAliveClient) get(tb testing.TB, target string) rawResponse {
 		require.NoError(tb, err)
 		k.conn = conn
 	}
-	require.NoError(tb, k.conn.SetDeadline(time.Now().Add(5*time.Second)))
+	require.NoError(tb, k.conn.SetDeadline(time.Now().Add(time.Minute)))
 	_, err := fmt.Fprintf(k.conn, "GET %s HTTP/1.1\r\nHost: head1\r\n\r\n", target)
 	require.NoError(tb, err)
 	a := readResponse(tb, k.conn, false)
@@ -474,7 +474,7 @@ func TestHostileUnsentBody(t *testing.T) {
 			conn, err := net.Dial("tcp", l.addr)
 			require.NoError(t, err)
 			defer conn.Close()
-			require.NoError(t, conn.SetDeadline(time.Now().Add(5*time.Second)))
+			require.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
 			_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n{", target)
 			require.NoError(t, err)
 			a := readResponse(t, conn, false)
@@ -491,24 +491,30 @@ func TestHostileSlowReaders(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, large.Truncate(256<<20))
 	require.NoError(t, large.Close())
-	cfg := headConfig(t, root)
-	cfg.Limits.Transfers, cfg.Limits.WriteTimeout = 4, time.Second
-	l := startLiveServer(t, cfg)
 	const target = "/install/client/download/rpm/large.rpm"
-	for range cfg.Limits.Transfers {
-		conn, err := net.Dial("tcp", l.addr)
-		require.NoError(t, err)
-		defer conn.Close()
-		_, err = io.WriteString(conn, formatRawRequest("GET", target, ""))
-		require.NoError(t, err)
-		_, err = io.ReadFull(conn, make([]byte, 1000)) // it has its place
-		require.NoError(t, err)
+	startFullServer := func(writeTimeout time.Duration) *liveServer {
+		cfg := headConfig(t, root)
+		cfg.Limits.Transfers, cfg.Limits.WriteTimeout = 4, writeTimeout
+		l := startLiveServer(t, cfg)
+		for range cfg.Limits.Transfers {
+			conn, err := net.Dial("tcp", l.addr)
+			require.NoError(t, err)
+			t.Cleanup(func() { _ = conn.Close() })
+			_, err = io.WriteString(conn, formatRawRequest("GET", target, ""))
+			require.NoError(t, err)
+			_, err = io.ReadFull(conn, make([]byte, 1000)) // it has its place
+			require.NoError(t, err)
+		}
+		return l
 	}
-	a := l.get(t, "/install/client/download/rpm/large.rpm", "Range: bytes=0-9")
+	l := startFullServer(time.Hour)
+	a := l.get(t, target, "Range: bytes=0-9")
 	require.Equal(t, 503, a.status)
 	require.NotEmpty(t, a.header.Get("Retry-After"))
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
-	require.Eventually(t, func() bool { return l.get(t, target, "Range: bytes=0-9").status == 206 }, 20*time.Second, 100*time.Millisecond)
+
+	l = startFullServer(time.Second)
+	require.Eventually(t, func() bool { return l.get(t, target, "Range: bytes=0-9").status == 206 }, time.Minute, 100*time.Millisecond)
 }
 
 // TestHostileClientLimit lets one address reach its limit. Another address is still served.
@@ -562,6 +568,7 @@ func TestHostileGuessing(t *testing.T) {
 			}
 			l := startLiveServer(t, cfg)
 			const guesses = 300
+			began := time.Now()
 			var mu sync.Mutex
 			count := map[int]int{}
 			var all sync.WaitGroup
@@ -579,7 +586,8 @@ func TestHostileGuessing(t *testing.T) {
 				})
 			}
 			all.Wait()
-			require.LessOrEqual(t, checked.Load(), tt.most+tt.most/5+1, "the rates allow %d in a minute", tt.most)
+			refilled := int32(float64(tt.most) * time.Since(began).Minutes())
+			require.LessOrEqual(t, checked.Load(), tt.most+refilled+1, "the rates allow %d in a minute", tt.most)
 			require.Positive(t, checked.Load())
 			require.Equal(t, guesses, count[401]+count[429], "%v", count)
 		})

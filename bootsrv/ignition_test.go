@@ -40,14 +40,16 @@ func TestIgnitionIsParsedOncePerContent(t *testing.T) {
 }
 
 func TestIgnitionFailureIsCached(t *testing.T) {
-	c := newCoreServer(t, nil)
-	c.files.setFile("kickstarts/node.ign.tmpl", "bad {{.name}}")
-	for range 5 {
-		w := c.get("10.0.0.1", "/ignition/u1")
-		require.Equal(t, 503, w.Code)
-		require.Equal(t, "5", w.Header().Get("Retry-After"))
-	}
-	require.EqualValues(t, 1, c.compiler.calls.Load())
+	synctest.Test(t, func(t *testing.T) {
+		c := newCoreServer(t, nil)
+		c.files.setFile("kickstarts/node.ign.tmpl", "bad {{.name}}")
+		for range 5 {
+			w := c.get("10.0.0.1", "/ignition/u1")
+			require.Equal(t, 503, w.Code)
+			require.Equal(t, "5", w.Header().Get("Retry-After"))
+		}
+		require.EqualValues(t, 1, c.compiler.calls.Load())
+	})
 }
 
 func TestIgnitionButane(t *testing.T) {

@@ -323,26 +323,24 @@ func TestURLSourceBodies(t *testing.T) {
 
 // A slow or silent server blocks the caller only until the caller's deadline.
 func TestURLSourceSlow(t *testing.T) {
-	began := make(chan struct{}, 1)
-	s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/body" {
-			_, _ = w.Write([]byte("x"))
-			w.(http.Flusher).Flush()
-		}
-		began <- struct{}{}
-		<-r.Context().Done()
-	})
+	fetch := func(ctx context.Context, path string, onArrival func()) error {
+		s := newConfigServer(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/body" {
+				_, _ = w.Write([]byte("x"))
+				w.(http.Flusher).Flush()
+			}
+			onArrival()
+			<-r.Context().Done()
+		})
+		_, _, err := bootsrv.NewURLSource(s.cfg).Fetch(ctx, s.urlFor(path), 1000)
+		return err
+	}
 	for _, path := range []string{"/header", "/body"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-		_, _, err := bootsrv.NewURLSource(s.cfg).Fetch(ctx, s.urlFor(path), 1000)
+		requireKind(t, lifecycle.Timeout, fetch(ctx, path, func() {}))
 		cancel()
-		requireKind(t, lifecycle.Timeout, err)
-		<-began
 		ctx, cancel = context.WithCancel(t.Context())
-		go func() { <-began; cancel() }()
-		_, _, err = bootsrv.NewURLSource(s.cfg).Fetch(ctx, s.urlFor(path), 1000)
-		cancel()
-		requireKind(t, lifecycle.Canceled, err)
+		requireKind(t, lifecycle.Canceled, fetch(ctx, path, cancel))
 	}
 }
 

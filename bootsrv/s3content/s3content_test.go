@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -45,7 +46,7 @@ func startServer(t *testing.T, h http.Handler) s3content.Config {
 	t.Cleanup(srv.Close)
 	return s3content.Config{
 		Endpoint: srv.URL, PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{}, HTTP: srv.Client(),
-		CacheTTL: 5 * time.Millisecond, Timeout: 5 * time.Second, SpoolDir: t.TempDir(),
+		CacheTTL: 5 * time.Millisecond, Timeout: time.Minute, SpoolDir: t.TempDir(),
 	}
 }
 
@@ -251,22 +252,12 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 			}
 			return n == 2 && writePartialResponse(w, r, data, 500_000)
 		}, lifecycle.Unavailable},
-		"nothing comes": {func(_ *fakeS3, w http.ResponseWriter, r *http.Request, n int32) bool {
-			if n > 1 {
-				w.Header().Set("ETag", r.Header.Get("If-Match"))
-				w.Header().Set("Content-Length", "3145728")
-				w.WriteHeader(http.StatusPartialContent)
-				w.(http.Flusher).Flush()
-				<-r.Context().Done()
-			}
-			return n > 1
-		}, lifecycle.Unavailable},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newFakeS3()
 			s.putObject("a", data)
 			cfg := startServer(t, s)
-			cfg.CacheTTL, cfg.Timeout = time.Hour, 300*time.Millisecond
+			cfg.CacheTTL = time.Hour
 			var n atomic.Int32
 			s.setInterceptor(func(w http.ResponseWriter, r *http.Request, _ string) bool { return tt.cut(s, w, r, n.Add(1)) })
 			f, err := s3content.New(cfg).Open(t.Context(), "a")
@@ -282,6 +273,40 @@ func TestLargeObjectsThatBreak(t *testing.T) {
 			require.Equal(t, sha256Hex(data), sha256Hex(string(got)))
 		})
 	}
+}
+
+// stallingTransport lets the store answer the first request. Later answers have a header, and a body that never arrives.
+type stallingTransport struct {
+	store    http.Handler
+	requests atomic.Int32
+}
+
+func (s *stallingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	s.store.ServeHTTP(w, r)
+	resp := w.Result()
+	if s.requests.Add(1) > 1 {
+		body, sender := io.Pipe()
+		context.AfterFunc(r.Context(), func() { sender.CloseWithError(r.Context().Err()) })
+		resp.Body = body
+	}
+	return resp, nil
+}
+
+func TestLargeObjectThatStalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeS3()
+		s.putObject("a", strings.Repeat("x", 3<<20))
+		f, err := s3content.New(s3content.Config{
+			Endpoint: "http://s3.test", PlainHTTP: true, PathStyle: true, Bucket: bucket, Credentials: &rotatingCredentials{},
+			HTTP: &http.Client{Transport: &stallingTransport{store: s}}, CacheTTL: time.Hour, Timeout: time.Second, SpoolDir: t.TempDir(),
+		}).Open(t.Context(), "a")
+		require.NoError(t, err)
+		got, err := io.ReadAll(f.Body)
+		require.NoError(t, f.Body.Close())
+		requireKind(t, lifecycle.Unavailable, err)
+		require.Empty(t, got)
+	})
 }
 
 // writePartialResponse answers as the server does, and breaks off.

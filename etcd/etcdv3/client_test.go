@@ -88,7 +88,7 @@ func TestSnapshotThatStalls(t *testing.T) {
 	for _, s := range w.servers {
 		s.snapshot = func(b []byte) []byte { <-hold; return b }
 	}
-	err := newTestClient(w.clientURLs()...).Snapshot(t.Context(), io.Discard)
+	err := etcdv3.New(etcdv3.Config{Endpoints: w.clientURLs(), Timeout: 2 * time.Second}).Snapshot(t.Context(), io.Discard)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, "sent nothing for 2s")
 }

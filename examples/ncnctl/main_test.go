@@ -92,7 +92,7 @@ func TestScripts(t *testing.T) {
 			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"invariants": checkInvariants, "await": waitForJournalMatch, "fault": injectFault, "control": callControlAPI, "untouched": checkLabUnchanged, "node": checkNodeState, "latest": setLatestJobID,
+			"invariants": checkInvariants, "await": waitForJournalMatch, "fault": injectFault, "faultafter": injectFaultAfterMatch, "control": callControlAPI, "untouched": checkLabUnchanged, "node": checkNodeState, "latest": setLatestJobID,
 			"fetch": fetchURL, "hold": holdRuns, "release": releaseRuns, "plainsite": stripCrayServices, "download": downloadNodeFiles,
 		},
 	})
@@ -109,23 +109,49 @@ func checkInvariants(ts *testscript.TestScript, _ bool, _ []string) {
 func waitForJournalMatch(ts *testscript.TestScript, _ bool, args []string) {
 	pattern := regexp.MustCompile(args[0])
 	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(2 * time.Millisecond) {
-		files, _ := filepath.Glob(ts.MkAbs("journal/runs/*.jsonl"))
-		for _, f := range files {
-			if text, err := os.ReadFile(f); err == nil && pattern.Match(text) {
-				return
-			}
+		if hasJournalMatch(ts.MkAbs("journal"), pattern) {
+			return
 		}
 	}
 	ts.Fatalf("no journal has a match for %s", args[0])
 }
 
+func hasJournalMatch(dir string, pattern *regexp.Regexp) bool {
+	files, _ := filepath.Glob(filepath.Join(dir, "runs", "*.jsonl"))
+	for _, f := range files {
+		if text, err := os.ReadFile(f); err == nil && pattern.Match(text) {
+			return true
+		}
+	}
+	return false
+}
+
+// injectFaultAfterMatch is "faultafter PATTERN JSON": the fault hits the first call of its operation after a journal has a match.
+func injectFaultAfterMatch(ts *testscript.TestScript, _ bool, args []string) {
+	l, dir := ts.Value(labKey{}).(*lab.Lab), ts.MkAbs("journal")
+	pattern, f := regexp.MustCompile(args[0]), parseFault(ts, args[1])
+	inject := sync.OnceValue(func() error {
+		l.Cluster().OnCall(nil, nil)
+		return l.InjectFault(f)
+	})
+	l.Cluster().OnCall(func(c fakes.Call) error {
+		if c.Op == f.Op && hasJournalMatch(dir, pattern) {
+			return inject()
+		}
+		return nil
+	}, nil)
+}
+
 // injectFault is "fault JSON": it arms a fault in the lab.
 func injectFault(ts *testscript.TestScript, _ bool, args []string) {
-	var f lab.Fault
-	dec := json.NewDecoder(bytes.NewReader([]byte(args[0])))
+	ts.Check(ts.Value(labKey{}).(*lab.Lab).InjectFault(parseFault(ts, args[0])))
+}
+
+func parseFault(ts *testscript.TestScript, text string) (f lab.Fault) {
+	dec := json.NewDecoder(bytes.NewReader([]byte(text)))
 	dec.DisallowUnknownFields()
 	ts.Check(dec.Decode(&f))
-	ts.Check(ts.Value(labKey{}).(*lab.Lab).InjectFault(f))
+	return f
 }
 
 // holdRuns keeps every run at the end of its step power-on until release, however long the processes take that the script starts meanwhile.

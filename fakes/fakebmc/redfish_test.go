@@ -29,7 +29,7 @@ type redfishFixture struct {
 
 func newRedfishFixture(t *testing.T, backend power.Controller, p fakebmc.Personality, change ...func(*fakebmc.RedfishConfig)) *redfishFixture {
 	t.Helper()
-	cfg := fakebmc.RedfishConfig{BMC: bmc, Backend: backend, Username: "root", Password: secret, Personality: p, CallTimeout: time.Second}
+	cfg := fakebmc.RedfishConfig{BMC: bmc, Backend: backend, Username: "root", Password: secret, Personality: p}
 	for _, f := range change {
 		f(&cfg)
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -179,11 +178,7 @@ func TestErrorDetails(t *testing.T) {
 
 // Without an answer, a write is Unavailable if it was not sent, and Unknown if it may have been.
 func TestNoAnswer(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	refusing := "http://" + l.Addr().String()
-	require.NoError(t, l.Close())
-
+	const refusing = "http://127.0.0.1:1"
 	release, arrived := make(chan struct{}), make(chan struct{}, 100)
 	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		_, _ = io.Copy(io.Discard, r.Body)

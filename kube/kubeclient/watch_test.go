@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -34,16 +35,14 @@ func watchEventJSON(kind, name string) string {
 }
 
 // scriptedWatchHandler is a server whose watches send these events, and then end or stay open.
-func scriptedWatchHandler(stay bool, pause time.Duration, events ...string) http.HandlerFunc {
+func scriptedWatchHandler(stay bool, events ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json;stream=watch")
 		flush := http.NewResponseController(w).Flush
 		_ = flush()
 		for _, e := range events {
-			select {
-			case <-r.Context().Done():
+			if r.Context().Err() != nil {
 				return
-			case <-time.After(pause):
 			}
 			_, _ = io.WriteString(w, e+"\n")
 			_ = flush()
@@ -88,7 +87,7 @@ func collectPodNames(changes *[]string) func(kube.PodChange) error {
 }
 
 func TestWatchReportsPodChanges(t *testing.T) {
-	full := scriptedWatchHandler(false, 0, watchEventJSON("ADDED", "a"), bookmark, watchEventJSON("MODIFIED", "b"), watchEventJSON("DELETED", "a"))
+	full := scriptedWatchHandler(false, watchEventJSON("ADDED", "a"), bookmark, watchEventJSON("MODIFIED", "b"), watchEventJSON("DELETED", "a"))
 	forEachHTTPVersion(t, func(w http.ResponseWriter, r *http.Request) {
 		if got, want := r.URL.RequestURI(), "/api/v1/namespaces/ns/pods?allowWatchBookmarks=true&fieldSelector=spec.nodeName%3Dw1"+
 			"&labelSelector=app%3Dx&resourceVersion=5&timeoutSeconds=300&watch=true"; got != want {
@@ -116,7 +115,7 @@ func TestWatchErrors(t *testing.T) {
 		"half an event":     {[]string{watchEventJSON("ADDED", "a"), `{"type":"ADDED","object":{`}, lifecycle.Unavailable, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			forEachHTTPVersion(t, scriptedWatchHandler(false, 0, tt.events...), func(t *testing.T, cfg kubeclient.Config) {
+			forEachHTTPVersion(t, scriptedWatchHandler(false, tt.events...), func(t *testing.T, cfg kubeclient.Config) {
 				var seen []string
 				err := kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen))
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
@@ -130,7 +129,7 @@ func TestWatchErrors(t *testing.T) {
 
 // The caller's own error is returned unchanged.
 func TestWatchReturnsTheCallersError(t *testing.T) {
-	forEachHTTPVersion(t, scriptedWatchHandler(true, 0, watchEventJSON("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
+	forEachHTTPVersion(t, scriptedWatchHandler(true, watchEventJSON("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
 		mine := fmt.Errorf("mine: %w", io.EOF)
 		err := kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return mine })
 		require.Equal(t, mine, err)
@@ -140,7 +139,7 @@ func TestWatchReturnsTheCallersError(t *testing.T) {
 // The end of ctx ends a watch at once, whether it is silent or flooded.
 func TestWatchEndsWithItsContext(t *testing.T) {
 	flood := strings.Split(strings.Repeat(watchEventJSON("MODIFIED", "a")+" ", 5000), " ")
-	for name, handler := range map[string]http.HandlerFunc{"silent": scriptedWatchHandler(true, 0), "flooded": scriptedWatchHandler(true, 0, flood[:5000]...)} {
+	for name, handler := range map[string]http.HandlerFunc{"silent": scriptedWatchHandler(true), "flooded": scriptedWatchHandler(true, flood[:5000]...)} {
 		t.Run(name, func(t *testing.T) {
 			forEachHTTPVersion(t, handler, func(t *testing.T, cfg kubeclient.Config) {
 				ctx, cancel := context.WithCancel(t.Context())
@@ -155,7 +154,7 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 		})
 	}
 	t.Run("while the caller is at work", func(t *testing.T) {
-		forEachHTTPVersion(t, scriptedWatchHandler(true, 0, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
+		forEachHTTPVersion(t, scriptedWatchHandler(true, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
 			ctx, cancel := context.WithCancel(t.Context())
 			var seen []string
 			err := kubeclient.Load(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(c kube.PodChange) error {
@@ -171,38 +170,63 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 // A silent watch ends, and a watch with bookmarks does not. The time in which the caller handles an event does not count.
 func TestWatchNoticesSilence(t *testing.T) {
 	const idle = 100 * time.Millisecond
-	forEachHTTPVersion(t, scriptedWatchHandler(true, 0, watchEventJSON("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
+	forEachHTTPVersion(t, scriptedWatchHandler(true), func(t *testing.T, cfg kubeclient.Config) {
 		cfg.WatchIdleTimeout = idle
-		var seen []string
 		began := time.Now()
-		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen)))
-		require.Equal(t, []string{"a"}, seen)
+		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return nil }))
 		require.GreaterOrEqual(t, time.Since(began), idle)
 	})
-	forEachHTTPVersion(t, scriptedWatchHandler(false, idle*7/10, bookmark, bookmark, bookmark, watchEventJSON("ADDED", "late")), func(t *testing.T, cfg kubeclient.Config) {
-		cfg.WatchIdleTimeout = 4 * idle
-		var seen []string
-		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen)))
-		require.Equal(t, []string{"late"}, seen)
-	})
-	forEachHTTPVersion(t, scriptedWatchHandler(false, 0, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
-		cfg.WatchIdleTimeout = idle
-		var seen []string
-		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(c kube.PodChange) error {
-			if len(seen) == 0 {
-				time.Sleep(2 * idle)
-			}
-			return collectPodNames(&seen)(c)
-		}))
-		require.Equal(t, []string{"a", "b"}, seen)
-	})
+	a, b := watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")
+	for name, tt := range map[string]struct {
+		stream   scriptedWatchTransport
+		handling time.Duration // of each event, by the caller
+		want     []string
+		takes    time.Duration
+	}{
+		"silence after an event": {scriptedWatchTransport{0, []string{a}}, 0, []string{"a"}, idle},
+		"bookmarks":              {scriptedWatchTransport{idle / 2, []string{bookmark, bookmark, bookmark, a}}, 0, []string{"a"}, 3 * idle},
+		"slow caller":            {scriptedWatchTransport{0, []string{a, b}}, 2 * idle, []string{"a", "b"}, 5 * idle},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := kubeclient.Load(kubeclient.Config{REST: &rest.Config{Host: "http://api.test", Transport: tt.stream}, WatchIdleTimeout: idle})
+				var seen []string
+				began := time.Now()
+				require.NoError(t, c.WatchPods(t.Context(), kube.PodQuery{}, "5", func(change kube.PodChange) error {
+					time.Sleep(tt.handling)
+					return collectPodNames(&seen)(change)
+				}))
+				require.Equal(t, tt.want, seen)
+				require.Equal(t, tt.takes, time.Since(began))
+			})
+		})
+	}
+}
+
+// scriptedWatchTransport answers a watch without a network. It pauses before each event, and is silent after the last.
+type scriptedWatchTransport struct {
+	pause  time.Duration
+	events []string
+}
+
+func (s scriptedWatchTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	body, sender := io.Pipe()
+	context.AfterFunc(r.Context(), func() { sender.CloseWithError(r.Context().Err()) })
+	go func() {
+		for _, e := range s.events {
+			time.Sleep(s.pause)
+			_, _ = io.WriteString(sender, e+"\n")
+		}
+	}()
+	header := http.Header{"Content-Type": {"application/json;stream=watch"}}
+	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: body, Request: r}, nil
 }
 
 // A watch needs one goroutine over HTTP/2. Over HTTP/1.1 it needs its own connection with two goroutines.
 func TestWatchGoroutines(t *testing.T) {
 	const watches = 100
 	var arrived sync.WaitGroup
-	ready := scriptedWatchHandler(true, 0)
+	ready := scriptedWatchHandler(true)
 	forEachHTTPVersion(t, func(w http.ResponseWriter, r *http.Request) {
 		if !r.URL.Query().Has("watch") {
 			textHandler(200, `{"kind":"Node","apiVersion":"v1"}`)(w, r)

@@ -95,7 +95,7 @@ func TestBMCThatRefusesEveryLogin(t *testing.T) {
 		}
 	}()
 	r.bmc.Host = front.LocalAddr().String()
-	err = power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(10*time.Millisecond, 10*time.Millisecond), power.WithTimeout(3*time.Second))
+	err = power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(10*time.Millisecond, 10*time.Millisecond), power.WithTimeout(time.Minute))
 	require.ErrorIs(t, err, lifecycle.Denied)
 	require.LessOrEqual(t, logins.Load(), int32(3), "refused logins: the BMC locks the user out")
 }

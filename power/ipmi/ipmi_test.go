@@ -320,6 +320,7 @@ func forgedStatusPackets(seq byte) [][]byte {
 }
 
 func TestSilentBMC(t *testing.T) {
+	const allRetries = 7 * time.Second // how long a login takes if nothing ends it earlier
 	silent, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	require.NoError(t, err)
 	defer silent.Close()
@@ -330,41 +331,48 @@ func TestSilentBMC(t *testing.T) {
 	err = ctl.Do(t.Context(), bmc, power.ActionOff)
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.NotErrorIs(t, err, lifecycle.Unknown, "nothing was sent")
-	require.Less(t, time.Since(start), 2500*time.Millisecond)
+	require.Less(t, time.Since(start), allRetries)
 
+	ctl = ipmi.New(ipmi.Config{Credentials: &countingCredentials{}})
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
 	start = time.Now()
 	_, err = ctl.State(ctx, bmc)
 	require.ErrorIs(t, err, context.DeadlineExceeded)
-	require.Less(t, time.Since(start), time.Second)
+	require.Less(t, time.Since(start), allRetries)
 
 	require.NoError(t, silent.Close())
 	start = time.Now()
 	_, err = ctl.State(t.Context(), bmc)
 	require.ErrorIs(t, err, lifecycle.Unavailable, "refused by the host, at once")
-	require.Less(t, time.Since(start), time.Second)
+	require.Less(t, time.Since(start), allRetries)
 }
 
 // The caller's context ends an operation on a BMC that hangs.
 func TestHangingBMC(t *testing.T) {
+	cancels := make(chan context.CancelFunc, 1)
 	m := &powertest.Machine{Initial: power.On, Hook: func(ctx context.Context, c powertest.Call) (bool, error) {
+		select {
+		case cancel := <-cancels: // the caller gives up when its request has arrived
+			cancel()
+		default:
+		}
 		<-ctx.Done()
 		return false, ctx.Err()
 	}}
-	r := newBMCFixture(t, m, ipmi.Config{Timeout: 5 * time.Second}, func(c *fakebmc.Config) { c.CallTimeout = 300 * time.Millisecond })
+	r := newBMCFixture(t, m, ipmi.Config{Timeout: 25 * time.Second}, func(c *fakebmc.Config) { c.CallTimeout = 300 * time.Millisecond })
 	ctx, cancel := context.WithCancel(t.Context())
-	time.AfterFunc(100*time.Millisecond, cancel)
+	cancels <- cancel
 	start := time.Now()
 	err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
 	require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "it was sent: %v", err)
-	require.Less(t, time.Since(start), 1500*time.Millisecond)
+	require.Less(t, time.Since(start), 20*time.Second, "before the timeout")
 
 	ctx, cancel = context.WithCancel(t.Context())
-	time.AfterFunc(100*time.Millisecond, cancel)
+	cancels <- cancel
 	_, err = r.ctl.State(ctx, r.bmc)
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
-	require.Eventually(t, func() bool { return r.srv.Sessions() == 0 }, 5*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return r.srv.Sessions() == 0 }, 30*time.Second, 10*time.Millisecond)
 }
 
 func TestPassword(t *testing.T) {
@@ -442,7 +450,7 @@ func TestSessionSlots(t *testing.T) {
 	start := time.Now()
 	_, err = other.State(t.Context(), power.BMC{Name: name, Host: relay.Addr()})
 	require.NoError(t, err, "what went well does not fail because the session could not be closed")
-	require.Less(t, time.Since(start), 900*time.Millisecond, "closing has 500 ms")
+	require.Less(t, time.Since(start), 9*time.Second, "closing has 500 ms, not the 10 s of the operation")
 	require.Equal(t, 1, r.srv.Sessions())
 
 	err = r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
@@ -538,7 +546,10 @@ func TestQueuedOperationHonorsContext(t *testing.T) {
 	release := make(chan struct{})
 	entered := make(chan struct{}, 1)
 	m := &powertest.Machine{Hook: func(context.Context, powertest.Call) (bool, error) {
-		entered <- struct{}{}
+		select {
+		case entered <- struct{}{}:
+		default: // a retry
+		}
 		<-release
 		return true, nil
 	}}

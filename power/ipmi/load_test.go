@@ -107,7 +107,7 @@ func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 		}
 		return left == 0
 	}, 75*time.Second, time.Millisecond, "a session is left")
-	for end := time.Now().Add(5 * time.Second); runtime.NumGoroutine() > goroutines && time.Now().Before(end); {
+	for end := time.Now().Add(time.Minute); runtime.NumGoroutine() > goroutines && time.Now().Before(end); {
 		time.Sleep(time.Millisecond) // require.Eventually has goroutines itself
 	}
 	require.LessOrEqual(t, runtime.NumGoroutine(), goroutines, "goroutines are left")

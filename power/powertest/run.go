@@ -229,6 +229,7 @@ func (s suite) assertBootRoundTrip(want power.Boot) {
 	want.Persistent = s.OnlyPersist || want.Persistent && !s.LosesPersist
 	var got power.Boot
 	for end := time.Now().Add(s.Timeout); ; time.Sleep(s.PollInterval) {
+		isLast := time.Now().After(end)
 		var err error
 		if got, err = s.Controller.Boot(s.Context(), s.BMC); err != nil {
 			s.Errorf("Boot after SetBoot(%v): %v", want, err)
@@ -237,7 +238,7 @@ func (s suite) assertBootRoundTrip(want power.Boot) {
 		if got.Matches(want) {
 			return
 		}
-		if time.Now().After(end) {
+		if isLast {
 			s.Errorf("Boot = %v, want %v", got, want)
 			return
 		}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -25,13 +26,12 @@ const (
 		"Boot":{"BootSourceOverrideTarget":"None","BootSourceOverrideEnabled":"Disabled"}}`
 )
 
-// startScriptedBMC starts a BMC that uses the given handlers for "METHOD /path", and answers other requests normally.
-func startScriptedBMC(t *testing.T, handlers map[string]http.HandlerFunc) (bmc power.BMC, srv *httptest.Server) {
-	t.Helper()
+// newScriptedHandler uses the given handlers for "METHOD /path", and answers other requests like a BMC.
+func newScriptedHandler(handlers map[string]http.HandlerFunc) http.HandlerFunc {
 	docs := map[string]string{
 		"GET /redfish/v1/": rootDoc, "GET /redfish/v1/Systems": systemsDoc, "GET /redfish/v1/Systems/1": systemDoc,
 	}
-	srv = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	return func(w http.ResponseWriter, r *http.Request) {
 		if h, ok := handlers[r.Method+" "+r.URL.Path]; ok {
 			h(w, r)
 			return
@@ -43,8 +43,26 @@ func startScriptedBMC(t *testing.T, handlers map[string]http.HandlerFunc) (bmc p
 		}
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write([]byte(doc))
-	}))
-	srv.StartTLS()
+	}
+}
+
+// newInMemoryController returns a Controller for tests in testing/synctest. The handlers answer its requests.
+func newInMemoryController(t *testing.T, handlers map[string]http.HandlerFunc) (*redfish.Controller, power.BMC) {
+	t.Helper()
+	transport := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+		w := httptest.NewRecorder()
+		newScriptedHandler(handlers)(w, r)
+		return w.Result(), nil
+	})
+	ctl := redfish.New(redfish.Config{Credentials: &countingCredentials{}, HTTP: &http.Client{Transport: transport}})
+	t.Cleanup(func() { require.NoError(t, ctl.Close()) })
+	return ctl, power.BMC{Name: name, Host: "10.1.0.7"}
+}
+
+// startScriptedBMC serves newScriptedHandler over TLS.
+func startScriptedBMC(t *testing.T, handlers map[string]http.HandlerFunc) (bmc power.BMC, srv *httptest.Server) {
+	t.Helper()
+	srv = httptest.NewTLSServer(newScriptedHandler(handlers))
 	t.Cleanup(srv.Close)
 	u, err := url.Parse(srv.URL)
 	require.NoError(t, err)
@@ -55,7 +73,7 @@ func newTestController(t *testing.T, srv *httptest.Server, change ...func(*redfi
 	t.Helper()
 	transport, ok := srv.Client().Transport.(*http.Transport)
 	require.True(t, ok)
-	cfg := redfish.Config{Credentials: &countingCredentials{}, Roots: transport.TLSClientConfig.RootCAs, Timeout: 2 * time.Second}
+	cfg := redfish.Config{Credentials: &countingCredentials{}, Roots: transport.TLSClientConfig.RootCAs, Timeout: time.Minute}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -141,24 +159,44 @@ func TestHostileAnswers(t *testing.T) {
 		{"no Redfish", "/redfish/v1/", http.NotFound, lifecycle.Invalid, "does not speak Redfish"},
 		{"no systems", "/redfish/v1/", jsonHandler(`{}`), lifecycle.Invalid, "has no Systems"},
 		{"gone", "/redfish/v1/Systems/1", http.NotFound, lifecycle.NotFound, "404"},
-		{"Retry-After for ever", "/redfish/v1/Systems/1", func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("Retry-After", "99999999999")
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}, lifecycle.Unavailable, "503"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
 			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{"GET " + tt.path: tt.handler})
 			start := time.Now()
-			_, err := newTestController(t, srv).State(t.Context(), bmc)
+			_, err := newTestController(t, srv, func(c *redfish.Config) {
+				if tt.name == "trickle" { // only this answer ends with the timeout
+					c.Timeout = 2 * time.Second
+				}
+			}).State(t.Context(), bmc)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, tt.message)
 			require.NotContains(t, err.Error(), "canary")
 			require.NotContains(t, err.Error(), "\n")
 			require.Less(t, len(err.Error()), 1500)
-			require.Less(t, time.Since(start), 10*time.Second)
+			require.Less(t, time.Since(start), time.Minute)
 		})
 	}
+}
+
+// A BMC cannot delay the caller with a huge Retry-After.
+func TestHugeRetryAfter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctl, bmc := newInMemoryController(t, map[string]http.HandlerFunc{
+			"GET /redfish/v1/Systems/1": func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Retry-After", "99999999999")
+				w.WriteHeader(http.StatusServiceUnavailable)
+			},
+		})
+		start := time.Now()
+		_, err := ctl.State(t.Context(), bmc)
+		require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
+		require.ErrorContains(t, err, "503")
+		require.NotContains(t, err.Error(), "canary")
+		require.NotContains(t, err.Error(), "\n")
+		require.Less(t, len(err.Error()), 1500)
+		require.Less(t, time.Since(start), 10*time.Second)
+	})
 }
 
 // A redirect that adds the missing slash is followed.
@@ -261,27 +299,28 @@ func TestTask(t *testing.T) {
 		{"for ever", []string{"202 "}, "", 5},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			var asked atomic.Int32
-			bmc, srv := startScriptedBMC(t, map[string]http.HandlerFunc{
-				reset: func(w http.ResponseWriter, _ *http.Request) {
-					w.Header().Set("Location", monitor)
-					w.WriteHeader(http.StatusAccepted)
-				},
-				"GET " + monitor: func(w http.ResponseWriter, _ *http.Request) {
-					n := min(int(asked.Add(1)), len(tt.answers)) - 1
-					var code int
-					_, body, _ := strings.Cut(tt.answers[n], " ")
-					_, _ = fmt.Sscan(tt.answers[n], &code)
-					w.WriteHeader(code)
-					_, _ = w.Write([]byte(body))
-				},
+			synctest.Test(t, func(t *testing.T) {
+				var asked atomic.Int32
+				ctl, bmc := newInMemoryController(t, map[string]http.HandlerFunc{
+					reset: func(w http.ResponseWriter, _ *http.Request) {
+						w.Header().Set("Location", monitor)
+						w.WriteHeader(http.StatusAccepted)
+					},
+					"GET " + monitor: func(w http.ResponseWriter, _ *http.Request) {
+						n := min(int(asked.Add(1)), len(tt.answers)) - 1
+						var code int
+						_, body, _ := strings.Cut(tt.answers[n], " ")
+						_, _ = fmt.Sscan(tt.answers[n], &code)
+						w.WriteHeader(code)
+						_, _ = w.Write([]byte(body))
+					},
+				})
+				start := time.Now()
+				err := ctl.Do(t.Context(), bmc, power.ActionOff)
+				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+				require.GreaterOrEqual(t, int(asked.Load()), min(tt.asked, 4))
+				require.Less(t, time.Since(start), 5*time.Second)
 			})
-			start := time.Now()
-			err := newTestController(t, srv, func(c *redfish.Config) { c.Timeout = 10 * time.Second }).Do(t.Context(), bmc, power.ActionOff)
-			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-			require.GreaterOrEqual(t, int(asked.Load()), min(tt.asked, 4))
-			require.Less(t, time.Since(start), 5*time.Second)
 		})
 	}
 }

@@ -96,8 +96,8 @@ func TestPollingManyBMCsLeaksNoSockets(t *testing.T) {
 	}
 	require.LessOrEqual(t, countOpenFiles(t), before+2*n+strays, "both ends are ours")
 	require.NoError(t, ctl.Close())
-	require.Eventually(t, func() bool { now, _ := f.countConnections(); return now == 0 }, 10*time.Second, 10*time.Millisecond)
-	require.Eventually(t, func() bool { return countOpenFiles(t) <= before }, 10*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { now, _ := f.countConnections(); return now == 0 }, time.Minute, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return countOpenFiles(t) <= before }, time.Minute, 10*time.Millisecond)
 
 	other := ipmi.New(ipmi.Config{Credentials: f.creds})
 	start := time.Now()
@@ -189,13 +189,14 @@ func TestOperationsAreSerializedPerBMC(t *testing.T) {
 
 // A canceled call returns at once. If the command was sent, the error is Unknown.
 func TestCanceledCallReturnsAtOnce(t *testing.T) {
-	hang := func(op powertest.Op) *powertest.Machine {
-		return &powertest.Machine{Initial: power.On, Hook: func(ctx context.Context, c powertest.Call) (bool, error) {
+	hang := func(op powertest.Op, cancel func(), release <-chan struct{}) *powertest.Machine {
+		return &powertest.Machine{Initial: power.On, Hook: func(_ context.Context, c powertest.Call) (bool, error) {
 			if c.Op != op {
 				return true, nil
 			}
-			<-ctx.Done()
-			return false, ctx.Err()
+			cancel() // the caller gives up when the request has arrived
+			<-release
+			return false, context.Canceled
 		}}
 	}
 	for _, tt := range []struct {
@@ -203,13 +204,12 @@ func TestCanceledCallReturnsAtOnce(t *testing.T) {
 		want  lifecycle.Kind
 	}{{powertest.Do, lifecycle.Unknown}, {powertest.State, lifecycle.Canceled}} {
 		t.Run(string(tt.hangs), func(t *testing.T) {
-			r := newBMCFixture(t, hang(tt.hangs), fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
 			ctx, cancel := context.WithCancel(t.Context())
-			time.AfterFunc(200*time.Millisecond, cancel)
+			r := newBMCFixture(t, hang(tt.hangs, cancel, t.Context().Done()), fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
 			start := time.Now()
 			err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
-			require.Less(t, time.Since(start), 5*time.Second)
+			require.Less(t, time.Since(start), 15*time.Second, "the timeout is 20 s")
 			require.Zero(t, r.srv.Sessions(), "closed all the same")
 		})
 	}
@@ -287,10 +287,7 @@ func TestUntrustedCertificateGetsNoPassword(t *testing.T) {
 	require.Empty(t, r.requestsWithMethod("GET", "POST"))
 
 	// After a refused connection, nothing was sent.
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	require.NoError(t, l.Close())
-	err = r.ctl.Do(t.Context(), power.BMC{Name: name, Host: l.Addr().String()}, power.ActionOn)
+	err = r.ctl.Do(t.Context(), power.BMC{Name: name, Host: "127.0.0.1:1"}, power.ActionOn)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 }
 

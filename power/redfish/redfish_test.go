@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -70,15 +71,20 @@ type bmcFixture struct {
 	seen []fakebmc.RedfishEvent
 }
 
+// withPowerCycle adds PowerCycle, which few BMCs offer, to the default reset types.
+func withPowerCycle(p fakebmc.Personality) fakebmc.Personality {
+	if p.ResetTypes == nil {
+		p.ResetTypes = []string{"On", "ForceOn", "ForceOff", "GracefulShutdown", "ForceRestart", "PowerCycle"}
+	}
+	return p
+}
+
 func newBMCFixture(t *testing.T, m *powertest.Machine, p fakebmc.Personality, change ...func(*redfish.Config)) *bmcFixture {
 	t.Helper()
 	r := &bmcFixture{machine: m, vault: &countingCredentials{}}
-	if p.ResetTypes == nil { // few BMCs offer PowerCycle
-		p.ResetTypes = []string{"On", "ForceOn", "ForceOff", "GracefulShutdown", "ForceRestart", "PowerCycle"}
-	}
 	var err error
 	r.srv, err = fakebmc.ServeRedfish(fakebmc.RedfishConfig{
-		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password), Personality: p, CallTimeout: time.Second,
+		BMC: power.BMC{Name: name}, Backend: m, Username: user, Password: lifecycle.NewSecret(password), Personality: withPowerCycle(p),
 		OnEvent: func(e fakebmc.RedfishEvent) {
 			r.mu.Lock()
 			defer r.mu.Unlock()
@@ -95,7 +101,7 @@ func newBMCFixture(t *testing.T, m *powertest.Machine, p fakebmc.Personality, ch
 	t.Cleanup(func() {
 		require.NoError(t, r.ctl.Close())
 		require.Zero(t, r.srv.Sessions(), "no session stays")
-		require.Eventually(t, func() bool { now, _ := r.srv.Connections(); return now == 0 }, 5*time.Second, time.Millisecond, "no connection stays")
+		require.Eventually(t, func() bool { now, _ := r.srv.Connections(); return now == 0 }, time.Minute, time.Millisecond, "no connection stays")
 	})
 	r.bmc = power.BMC{Name: name, Host: r.srv.Addr()}
 	return r
@@ -124,7 +130,7 @@ func (r *bmcFixture) receivedResetTypes() (out []string) {
 }
 
 var quick = []power.Option{
-	power.WithTimeout(5 * time.Second), power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(100 * time.Millisecond),
+	power.WithTimeout(time.Minute), power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(100 * time.Millisecond),
 	power.WithSettleTime(time.Millisecond),
 }
 
@@ -331,16 +337,20 @@ func TestPersonality(t *testing.T) {
 		{name: "409 for what is already so, off", personality: fakebmc.Personality{AlreadyIs409: true}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			t.Parallel()
-			r := newBMCFixture(t, tt.machine, tt.personality)
-			err := tt.do(t.Context(), r.ctl, r.bmc, slices.Concat(quick, tt.opts)...)
-			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
-			if tt.message != "" {
-				require.ErrorContains(t, err, tt.message)
-			}
-			if diff := cmp.Diff(tt.sent, tt.machine.Actions()); diff != "" {
-				t.Errorf("what the machine was told (-want +got):\n%s", diff)
-			}
+			synctest.Test(t, func(t *testing.T) { // the number of commands depends on the clock
+				v := newVendorBMC(t, tt.machine, power.BMC{Name: name, Host: "10.1.0.7"}, withPowerCycle(tt.personality))
+				ctl := redfish.New(redfish.Config{HTTP: &http.Client{Transport: v}, Credentials: &countingCredentials{}})
+				err := tt.do(t.Context(), ctl, v.bmc, slices.Concat(quick, tt.opts)...)
+				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
+				if tt.message != "" {
+					require.ErrorContains(t, err, tt.message)
+				}
+				if diff := cmp.Diff(tt.sent, tt.machine.Actions()); diff != "" {
+					t.Errorf("what the machine was told (-want +got):\n%s", diff)
+				}
+				require.NoError(t, ctl.Close())
+				require.Zero(t, v.Sessions(), "no session stays")
+			})
 		})
 	}
 }

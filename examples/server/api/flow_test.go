@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -76,9 +76,26 @@ func TestClientHangsUp(t *testing.T) {
 		t.Skip("waits for nodes in real time")
 	}
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
-	r := newServerFixture(t, l, nil)
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
+	ctx, hangUp := context.WithCancel(t.Context())
+	defer hangUp()
+	repeated, markRepeated := context.WithCancel(t.Context())
+	defer markRepeated()
+	l.Cluster().OnCall(func(c fakes.Call) error { // the reboot waits at the BMC until the client has asked again
+		if c.Op == fakes.PowerSet {
+			hangUp()
+			<-repeated.Done()
+		}
+		return nil
+	}, nil)
+	var requests atomic.Int32
+	r := newServerFixture(t, l, func(next http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
+			if strings.HasSuffix(req.URL.Path, "/reboot") && requests.Add(1) == 2 {
+				markRepeated()
+			}
+			next.ServeHTTP(w, req)
+		})
+	})
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, r.url+"/ncn/ncn-w001/reboot", nil)
 	require.NoError(t, err)
 	req.Header.Set("Authorization", "Bearer "+r.admin)
@@ -86,7 +103,7 @@ func TestClientHangsUp(t *testing.T) {
 	if err == nil {
 		resp.Body.Close()
 	}
-	require.ErrorIs(t, err, context.DeadlineExceeded)
+	require.ErrorIs(t, err, context.Canceled)
 	again := r.sendRequest(r.admin, "POST", "/ncn/ncn-w001/reboot", "")
 	require.Equal(t, 200, again.code, again.body)
 	events, err := lab.ReadEvents(l.EventsFile())
