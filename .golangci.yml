@@ -104,3 +104,13 @@ linters:
         linters: [errorlint, errcheck]
       - path: examples/
         linters: [forbidigo]
+formatters:
+  enable: [goimports, golines]
+  settings:
+    goimports:
+      local-prefixes: [github.com/ncnkit]
+    golines:
+      max-len: 120
+      tab-len: 4
+      reformat-tags: false
+      chain-split-dots: false

@@ -11,7 +11,7 @@ TESTFLAGS ?= -v
 # Optional: a directory with third-party dumps of a real system in data/. Without it, their tests are skipped.
 export LIFECYCLE_SHARED
 
-.PHONY: demo page test test-all release seeds mutants sim itest vm vm-mutants cluster lint tidy tidy-check bench fuzz
+.PHONY: demo page test test-all release seeds mutants sim itest vm vm-mutants cluster fmt lint tidy tidy-check bench fuzz
 
 ## demo: upgrade all nodes of a simulated cluster, kill ncnctl halfway, continue, and verify
 demo:
@@ -94,6 +94,10 @@ cluster:
 		$(GO) test -count=1 -timeout 60m $(TESTFLAGS) -run '$(SCENE)' \
 		-exec 'setpriv --pdeathsig KILL unshare --net --pid --mount-proc --kill-child env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin TMPDIR='"$$dir" \
 		./internal/clustertest -images "$$images" -ncnctl "$$dir/ncnctl" | grep --line-buffered -vE '^=== (RUN|PAUSE|CONT)'
+
+## fmt: sort imports, and wrap code at 120 columns
+fmt:
+	bash .ci/golangci fmt
 
 ## lint: everything that reads the code without running it
 lint: tidy-check
