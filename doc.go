@@ -10,7 +10,7 @@
 //		Power:     ipmi.New(ipmi.Config{Credentials: secrets}),
 //		BSS:       bss.New(bss.Config{URL: gw + "/apis/bss", Tokens: tokens}),
 //		IMS:       csm.NewIMS(csm.Config{Gateway: gw, Tokens: tokens}),
-//		Kube:      kubeclient.Load(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
+//		Kube:      kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
 //		Backups:   dirstore.New(dirstore.Config{Dir: "/var/lib/lifecycle/backups"}),
 //		Journal:   journal.NewDir("/var/lib/lifecycle/journal"),
 //	}

@@ -41,7 +41,7 @@ func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 			return out, Wrap(ctx.Err(), op, p.Target)
 		}
 		f := Forecast{Step: s.ID, Summary: s.Summary, Effect: s.Effect}
-		f.Verdict, f.Detail = d.forecastStep(ctx, s)
+		f.Verdict, f.Detail = d.dryRunStep(ctx, s)
 		if changes && f.Verdict == VerdictAlreadyDone {
 			f.Verdict, f.Detail = VerdictDeferred, "in place now, but earlier steps may undo it"
 		}
@@ -51,7 +51,7 @@ func DryRun(ctx context.Context, p *Plan, opts ...Option) ([]Forecast, error) {
 	return out, nil
 }
 
-func (d *driver) forecastStep(parent context.Context, s Step) (Verdict, string) {
+func (d *driver) dryRunStep(parent context.Context, s Step) (Verdict, string) {
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
 	if s.Done != nil {

@@ -51,7 +51,7 @@ func SafePoint(ctx context.Context) error {
 	if !ok {
 		return nil
 	}
-	return d.checkSafePoint(ctx)
+	return d.checkStopOrCancel(ctx)
 }
 
 // LastRecord returns the last intent or result record of another step of the current run. Finally steps use LastRecord to find out how far the run got. The Record is zero if the step has no records, and outside a run.

@@ -19,7 +19,7 @@ func ExpandHosts(lists ...string) ([]string, error) {
 	var hosts []string
 	for _, list := range lists {
 		for _, pattern := range splitHostList(list) {
-			names, err := expandPattern(pattern, maxExpandedHosts-len(hosts))
+			names, err := expandHostPattern(pattern, maxExpandedHosts-len(hosts))
 			if err != nil {
 				return nil, Invalid.Errorf("host list %.80q: %w", list, err)
 			}
@@ -43,7 +43,7 @@ func splitHostList(list string) (patterns []string) {
 	return append(patterns, list[start:])
 }
 
-func expandPattern(pattern string, limit int) ([]string, error) {
+func expandHostPattern(pattern string, limit int) ([]string, error) {
 	if pattern == "" || len(pattern) > 4096 {
 		return nil, fmt.Errorf("a name has %d characters: want 1 to 4096", len(pattern))
 	}
@@ -57,7 +57,7 @@ func expandPattern(pattern string, limit int) ([]string, error) {
 		numbers := []string{""}
 		if opened {
 			var err error
-			if numbers, err = expandRanges(ranges); err != nil {
+			if numbers, err = expandNumberRanges(ranges); err != nil {
 				return nil, err
 			}
 		}
@@ -75,8 +75,8 @@ func expandPattern(pattern string, limit int) ([]string, error) {
 	return names, nil
 }
 
-// expandRanges returns the numbers of "001-003,7".
-func expandRanges(ranges string) (numbers []string, err error) {
+// expandNumberRanges returns the numbers of "001-003,7".
+func expandNumberRanges(ranges string) (numbers []string, err error) {
 	for part := range strings.SplitSeq(ranges, ",") {
 		low, high, isRange := strings.Cut(part, "-")
 		if !isRange {

@@ -32,7 +32,7 @@ func TestFenceAsksForTheLease(t *testing.T) {
 	shared := journal.NewMemory()
 	old := shared.Controller("old")
 	require.Zero(t, countEffects(old, func() {
-		old.Expire()
+		old.ExpireLeases()
 		_, err := shared.Acquire(t.Context(), "n1", "r1", "new")
 		require.NoError(t, err)
 	}), "effects while another driver has the lease")

@@ -21,7 +21,7 @@ func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, 
 	if err != nil {
 		return nil, WrapOp(err, op)
 	}
-	for _, h := range selectExpired(heads, before) {
+	for _, h := range selectPrunableRuns(heads, before) {
 		switch err := j.Remove(ctx, h); {
 		case err == nil:
 			removed = append(removed, h.Run)
@@ -36,14 +36,14 @@ func Prune(ctx context.Context, j Journal, before time.Time) (removed []string, 
 	return removed, WrapOp(damage, op)
 }
 
-// selectExpired returns the runs that ended before the given time and are no longer needed.
+// selectPrunableRuns returns the runs that ended before the given time and are no longer needed.
 //
 // Runs that ended after an open run began are needed: they may belong to the hosts of an open job,
 // which would start those hosts again without them. Of each target and kind, the last successful
 // run and all later ones are needed too: the next rebuild, for example, restores the labels that a
 // failed rebuild recorded. Jobs are exempt from the second rule, because each has its own target.
 // The runs of a job stay as long as the job, whose retry needs them.
-func selectExpired(heads []RunSummary, before time.Time) []RunSummary {
+func selectPrunableRuns(heads []RunSummary, before time.Time) []RunSummary {
 	type series struct{ target, kind string }
 	lastDone := map[series]time.Time{}
 	for _, h := range heads {

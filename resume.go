@@ -14,17 +14,17 @@ import (
 //
 // Errors: [Precondition] if the run has ended; [Conflict] with a [LockedError] if the run has another driver; otherwise as for [Run].
 func Resume(ctx context.Context, id string, planner Planner, opts ...Option) error {
-	return continueRun(ctx, "lifecycle.Resume", id, planner, false, opts)
+	return resumeOrRetryRun(ctx, "lifecycle.Resume", id, planner, false, opts)
 }
 
 // Retry reopens a run that ended in a state other than [StateDone], and continues at the step that failed. Completed steps are not repeated, unless they are Temporary. The Finally steps run again at the end. If a precondition no longer holds, the step fails, and the caller needs a new plan.
 //
 // Errors: [Precondition] if the run is open or done, or if a later run has changed the target and this run is not read-only; otherwise as for [Resume].
 func Retry(ctx context.Context, id string, planner Planner, opts ...Option) error {
-	return continueRun(ctx, "lifecycle.Retry", id, planner, true, opts)
+	return resumeOrRetryRun(ctx, "lifecycle.Retry", id, planner, true, opts)
 }
 
-func continueRun(ctx context.Context, op, id string, planner Planner, again bool, opts []Option) error {
+func resumeOrRetryRun(ctx context.Context, op, id string, planner Planner, again bool, opts []Option) error {
 	c := NewConfig(opts...)
 	if planner == nil {
 		return OpErrorf(Invalid, op, "the planner is nil")
@@ -37,7 +37,7 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	if records[0].Type != RecordPlan || was == nil {
 		return OpErrorf(Internal, op, "the first record of run %s is not a plan: repair or remove the run", id)
 	}
-	if err := checkCanContinue(records, again); err != nil {
+	if err := checkCanResumeOrRetry(records, again); err != nil {
 		return Wrap(err, op, was.Target)
 	}
 	p, err := planner(ctx, was.Kind, was.Args, was.Facts)
@@ -61,10 +61,10 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 		return errors.Join(Wrap(err, op, was.Target), d.releaseLease(ctx))
 	}
 	next := Record{Type: RecordResume}
-	err = checkCanContinue(records, again)
+	err = checkCanResumeOrRetry(records, again)
 	if err == nil && again {
 		if !was.ReadOnly && d.lease.Epoch > records[len(records)-1].Epoch+1 {
-			err = checkNotSuperseded(ctx, c.Journal, was.Target, records[len(records)-1])
+			err = checkTargetUnchangedSince(ctx, c.Journal, was.Target, records[len(records)-1])
 		}
 		var asked []Request
 		if err == nil {
@@ -84,8 +84,8 @@ func continueRun(ctx context.Context, op, id string, planner Planner, again bool
 	return d.drivePlan(ctx, op)
 }
 
-// checkNotSuperseded refuses to retry a run when a later run has changed the target. The retry could undo the later run's changes.
-func checkNotSuperseded(ctx context.Context, j Journal, target string, last Record) error {
+// checkTargetUnchangedSince refuses to retry a run when a later run has changed the target. The retry could undo the later run's changes.
+func checkTargetUnchangedSince(ctx context.Context, j Journal, target string, last Record) error {
 	heads, err := j.Find(ctx, Query{Target: target})
 	if err != nil {
 		return err
@@ -106,7 +106,7 @@ func checkNotSuperseded(ctx context.Context, j Journal, target string, last Reco
 	return nil
 }
 
-func checkCanContinue(records []Record, again bool) error {
+func checkCanResumeOrRetry(records []Record, again bool) error {
 	last := records[len(records)-1]
 	ended := last.Type == RecordEnd
 	switch {

@@ -136,7 +136,7 @@ func (d *driver) drivePlan(ctx context.Context, op string) error {
 	state, err := StateOpen, cause
 	var stop stopError
 	if !errors.As(cause, &stop) {
-		state, err = d.finishRun(ctx, cause)
+		state, err = d.runFinallyAndRecordEnd(ctx, cause)
 	}
 	if released := d.releaseLease(ctx); released != nil && err == nil {
 		err = released
@@ -147,7 +147,7 @@ func (d *driver) drivePlan(ctx context.Context, op string) error {
 	}
 	d.emitEvent(end)
 	if err == nil {
-		err = d.observers.Err()
+		err = d.observers.FirstPanic()
 	}
 	if err == nil {
 		return nil
@@ -167,10 +167,10 @@ func (d *driver) runSteps(ctx context.Context) error {
 			}
 			return &Error{Op: "lifecycle.Step", Step: s.ID, Kind: r.Kind, Err: errors.New(r.Message)} // failed before a crash
 		}
-		if err := d.checkSafePoint(ctx); err != nil {
+		if err := d.checkStopOrCancel(ctx); err != nil {
 			var stop stopError
 			if d.intents[s.ID] && !errors.As(err, &stop) {
-				return d.settleInterruptedStep(ctx, s, err)
+				return d.recordInterruptedStepOutcome(ctx, s, err)
 			}
 			return err
 		}
@@ -181,8 +181,8 @@ func (d *driver) runSteps(ctx context.Context) error {
 	return nil
 }
 
-// checkSafePoint returns an error if the run must stop or end here.
-func (d *driver) checkSafePoint(ctx context.Context) error {
+// checkStopOrCancel returns an error if the run must stop or end here.
+func (d *driver) checkStopOrCancel(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return stopError{OpErrorf(Canceled, "lifecycle.Run", "interrupted: %w", ctx.Err())}
 	}
@@ -191,10 +191,10 @@ func (d *driver) checkSafePoint(ctx context.Context) error {
 		return stopError{OpErrorf(Canceled, "lifecycle.Run", "asked to stop")}
 	default:
 	}
-	if err := d.observers.Err(); err != nil {
+	if err := d.observers.FirstPanic(); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(d.plan.Steps, d.hasCommitted) {
+	if slices.ContainsFunc(d.plan.Steps, d.hasBegunCommitStep) {
 		return nil
 	}
 	asked, err := Signals(ctx, d.Journal, d.plan.ID)
@@ -209,7 +209,7 @@ func (d *driver) checkSafePoint(ctx context.Context) error {
 	return nil
 }
 
-func (d *driver) hasCommitted(s Step) bool {
+func (d *driver) hasBegunCommitStep(s Step) bool {
 	return s.Commits && (d.intents[s.ID] || d.results[s.ID].Outcome != "")
 }
 
@@ -259,8 +259,8 @@ func (d *driver) recordResult(ctx context.Context, s Step, rec Record) error {
 // maxEffectChecks limits the checks, one per second, for the effect of a command that was sent right before its driver died.
 const maxEffectChecks = 10
 
-// settleInterruptedStep checks whether an interrupted step took effect, before its run is canceled. The target may have completed the change by itself.
-func (d *driver) settleInterruptedStep(ctx context.Context, s Step, cause error) error {
+// recordInterruptedStepOutcome checks whether an interrupted step took effect, before its run is canceled. The target may have completed the change by itself.
+func (d *driver) recordInterruptedStepOutcome(ctx context.Context, s Step, cause error) error {
 	rec := Record{Type: RecordResult, Step: s.ID, Outcome: OutcomeFailed, Kind: Canceled,
 		Message: "the step had begun, but had not taken effect when the run was canceled"}
 	looked, done := OpErrorf(Unknown, "lifecycle.Step", "no check can tell whether step %s took effect: look at the target", s.ID), false
@@ -322,7 +322,7 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 	begun := d.intents[s.ID]
 	switch {
 	case s.Done != nil:
-		done, err := d.retryCheck(ctx, s, s.Done)
+		done, err := d.runCheckWithRetry(ctx, s, s.Done)
 		if err != nil {
 			if begun && s.Effect == OneShot {
 				return "", OpErrorf(Unknown, "lifecycle.Step", "step %s had begun, and the check whether it took effect failed: %w", s.ID, err)
@@ -336,7 +336,7 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 		return "", OpErrorf(Unknown, "lifecycle.Step", "step %s had begun, and no check can tell whether it took effect: look at the target", s.ID)
 	}
 	if s.Precondition != nil {
-		if _, err := d.retryCheck(ctx, s, func(ctx context.Context) (bool, error) { return true, s.Precondition(ctx) }); err != nil {
+		if _, err := d.runCheckWithRetry(ctx, s, func(ctx context.Context) (bool, error) { return true, s.Precondition(ctx) }); err != nil {
 			return "", err
 		}
 	}
@@ -348,13 +348,13 @@ func (d *driver) attemptStep(parent context.Context, s Step) (Outcome, error) {
 		d.changed = true
 	}
 	if err := s.Do(ctx); err != nil {
-		return d.resolveFailedStep(parent, s, err)
+		return d.checkEffectAfterError(parent, s, err)
 	}
 	return OutcomeDone, nil
 }
 
-// resolveFailedStep decides the outcome of a step whose Do failed. If the answer was lost, the target is checked, and the change is never repeated (I9).
-func (d *driver) resolveFailedStep(parent context.Context, s Step, err error) (Outcome, error) {
+// checkEffectAfterError decides the outcome of a step whose Do failed. If the answer was lost, the target is checked, and the change is never repeated (I9).
+func (d *driver) checkEffectAfterError(parent context.Context, s Step, err error) (Outcome, error) {
 	switch KindOf(err) {
 	case Unknown, Timeout, Unavailable, Canceled:
 	default:
@@ -371,7 +371,7 @@ func (d *driver) resolveFailedStep(parent context.Context, s Step, err error) (O
 	}
 	ctx, cancel := d.stepContextWithTimeout(parent, s)
 	defer cancel()
-	done, looked := d.retryCheck(ctx, s, s.Done)
+	done, looked := d.runCheckWithRetry(ctx, s, s.Done)
 	switch {
 	case looked != nil && s.Effect == OneShot:
 		return "", OpErrorf(Unknown, "lifecycle.Step", "%w; and the check whether it took effect failed: %w", err, looked)
@@ -386,9 +386,9 @@ func (d *driver) resolveFailedStep(parent context.Context, s Step, err error) (O
 // checkInterval is the pause before a check that got no answer is retried.
 const checkInterval = 5 * time.Second
 
-// retryCheck calls check. Once the run has changed the target, temporary failures of check are retried until the step's timeout:
+// runCheckWithRetry calls check. Once the run has changed the target, temporary failures of check are retried until the step's timeout:
 // a run that ended here would leave the target half changed.
-func (d *driver) retryCheck(ctx context.Context, s Step, check func(context.Context) (bool, error)) (bool, error) {
+func (d *driver) runCheckWithRetry(ctx context.Context, s Step, check func(context.Context) (bool, error)) (bool, error) {
 	found, err := check(ctx)
 	if err == nil || !d.changed || !KindOf(err).Temporary() {
 		return found, err
@@ -413,10 +413,10 @@ func (d *driver) stepContext(parent context.Context, s Step) context.Context {
 	})
 }
 
-// finishRun runs the Finally steps and records the run's state.
-func (d *driver) finishRun(ctx context.Context, cause error) (State, error) {
+// runFinallyAndRecordEnd runs the Finally steps and records the run's state.
+func (d *driver) runFinallyAndRecordEnd(ctx context.Context, cause error) (State, error) {
 	all, state := cause, d.finalState(cause)
-	if err := d.recordEnding(ctx, cause); err != nil {
+	if err := d.recordEarlyEndCause(ctx, cause); err != nil {
 		return StateOpen, chainErrors(all, err)
 	}
 	if d.changed {
@@ -452,8 +452,8 @@ func (d *driver) finishRun(ctx context.Context, cause error) (State, error) {
 	return state, all
 }
 
-// recordEnding records that the run is ending early. A resumed run then starts no further step, because a Finally step may have undone its preconditions. A run whose steps are all done needs no such record.
-func (d *driver) recordEnding(ctx context.Context, cause error) error {
+// recordEarlyEndCause records that the run is ending early. A resumed run then starts no further step, because a Finally step may have undone its preconditions. A run whose steps are all done needs no such record.
+func (d *driver) recordEarlyEndCause(ctx context.Context, cause error) error {
 	if cause == nil || d.endingCause != nil || !d.changed || len(d.plan.Finally) == 0 {
 		return nil //nolint:nilerr // the cause is not an error of this function
 	}

@@ -463,7 +463,7 @@ func TestCheckLease(t *testing.T) {
 	first, second := j.Controller("first"), j.Controller("second")
 	s.on["do b"] = func(ctx context.Context) {
 		require.NoError(t, lifecycle.CheckLease(ctx))
-		first.Expire()
+		first.ExpireLeases()
 		s.on["do b"] = nil
 		s.fail["do b"] = nil
 		require.NoError(t, lifecycle.Resume(context.WithoutCancel(t.Context()), "run-1", newTestPlanner(s), lifecycle.WithJournal(second)))

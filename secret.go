@@ -73,12 +73,12 @@ func quotedForms(text string) []string {
 	return []string{
 		inner(strconv.Quote(text)), inner(strconv.QuoteToASCII(text)), inner(string(html)), inner(strings.TrimSpace(plain.String())),
 		strings.ReplaceAll(text, "'", `'\''`), strings.ReplaceAll(text, "'", `'"'"'`),
-		escapeChars(text, "\\\"$`"), escapeChars(text, "\\\"$`!' \t&|;<>()[]{}*?#~^,"), // in double quotes; without quotes, as bash's printf %q
+		backslashEscapeChars(text, "\\\"$`"), backslashEscapeChars(text, "\\\"$`!' \t&|;<>()[]{}*?#~^,"), // in double quotes; without quotes, as bash's printf %q
 	}
 }
 
-// escapeChars puts a backslash before each of the characters.
-func escapeChars(text, characters string) string {
+// backslashEscapeChars puts a backslash before each of the characters.
+func backslashEscapeChars(text, characters string) string {
 	var b strings.Builder
 	for _, r := range text {
 		if strings.ContainsRune(characters, r) {

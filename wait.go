@@ -33,12 +33,12 @@ func Wait(ctx context.Context, what string, every, timeout time.Duration, cond f
 		select {
 		case <-ticker.C:
 		case <-ctx.Done():
-			return newWaitError(ctx, what, last, min(timeout, time.Since(began).Round(time.Millisecond)))
+			return waitTimeoutOrCancelError(ctx, what, last, min(timeout, time.Since(began).Round(time.Millisecond)))
 		}
 	}
 }
 
-func newWaitError(ctx context.Context, what, last string, took time.Duration) error {
+func waitTimeoutOrCancelError(ctx context.Context, what, last string, took time.Duration) error {
 	if last == "" {
 		last = "no answer yet"
 	}

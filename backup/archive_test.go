@@ -22,7 +22,7 @@ import (
 // storeForgedArchive is storeForgedBackup for an archive with custom compression.
 func storeForgedArchive(t testing.TB, store *memoryStore, data, packed []byte) {
 	t.Helper()
-	entries, _ := backup.Check(t.Context(), bytes.NewReader(data))
+	entries, _ := backup.ValidateTar(t.Context(), bytes.NewReader(data))
 	store.objects[store.archiveKey(prefix)] = packed
 	store.objects[prefix+manifestKey] = marshalManifest(t, backup.Manifest{
 		Version: backup.ManifestVersion, Host: info.Host, Run: info.Run, Created: created, Entries: entries,
@@ -235,10 +235,10 @@ func FuzzArchive(f *testing.F) {
 		dec.Close()
 		store := newMemoryStore()
 		storeForgedArchive(t, store, data, packed)
-		_, checked := backup.Check(t.Context(), bytes.NewReader(data), limits)
+		_, checked := backup.ValidateTar(t.Context(), bytes.NewReader(data), limits)
 		_, err = backup.Restore(t.Context(), store, prefix, func(ctx context.Context, r io.Reader, m backup.Manifest) error {
 			require.NoError(t, checked, "what Check refuses is not handed on")
-			got, err := backup.Check(ctx, r, limits)
+			got, err := backup.ValidateTar(ctx, r, limits)
 			require.Equal(t, fmt.Sprint(m.Entries), fmt.Sprint(got))
 			return err
 		}, limits)

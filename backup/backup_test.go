@@ -181,7 +181,7 @@ func TestCreate(t *testing.T) {
 	}
 	require.Empty(t, cmp.Diff(want, m))
 	for what, call := range map[string]func(context.Context, backup.Store, string, ...backup.Option) (backup.Manifest, error){
-		"verify": backup.Verify, "load": backup.Load,
+		"verify": backup.Verify, "load": backup.LoadManifest,
 	} {
 		got, err := call(t.Context(), store, prefix)
 		require.NoError(t, err, what)

@@ -17,9 +17,9 @@ type Change struct {
 	Effect Effect
 }
 
-// RestoreChanges returns the changes that restoring m makes, in the order of the archive. had maps paths in the archive to the SHA-256,
+// PredictRestoreChanges returns the changes that restoring m makes, in the order of the archive. had maps paths in the archive to the SHA-256,
 // in hex, of the regular files that were on the node before.
-func RestoreChanges(m Manifest, had map[string]string) []Change {
+func PredictRestoreChanges(m Manifest, had map[string]string) []Change {
 	var all []Change
 	for _, e := range m.Entries {
 		c := Change{e, Applied}

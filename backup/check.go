@@ -27,7 +27,7 @@ const (
 	setIDBits         = 0o6000  // set-user-ID and set-group-ID bits of a Mode
 )
 
-// Check reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its entries. Check returns a Precondition error for everything that is harmful or ambiguous when the tar is unpacked:
+// ValidateTar reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its entries. Check returns a Precondition error for everything that is harmful or ambiguous when the tar is unpacked:
 //
 //   - absolute paths, "..", duplicates, and entries beneath a link or a file
 //   - links that lead out of the archive (but see [AllowLinksTo])
@@ -40,13 +40,13 @@ const (
 // Backslashes and spaces in names are accepted. Modification times before 1970 or after 2242 are replaced by the nearer limit.
 //
 // All functions of this package make the same checks: [Create] before an archive is stored, and [Verify], [Restore] and [Extract] before any file is passed on.
-func Check(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
+func ValidateTar(ctx context.Context, r io.Reader, opts ...Option) ([]Entry, error) {
 	if r == nil {
-		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "backup.Check", "the reader is nil")
+		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "backup.ValidateTar", "the reader is nil")
 	}
 	j := newTarValidator(newOptions(opts), io.Discard)
-	if err := j.validateTar(&storeReader{ctx: ctx, r: r}); err != nil {
-		return nil, lifecycle.WrapOp(err, "backup.Check")
+	if err := j.validateTar(&hashingContextReader{ctx: ctx, r: r}); err != nil {
+		return nil, lifecycle.WrapOp(err, "backup.ValidateTar")
 	}
 	return j.entries, nil
 }
@@ -98,7 +98,7 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 			break
 		}
 		if err != nil {
-			return j.rootCause(in, err)
+			return j.pickRootCause(in, err)
 		}
 		e, err := j.validateEntry(h)
 		if err != nil {
@@ -106,7 +106,7 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 		}
 		end = in.n + (e.Size+blockSize-1)/blockSize*blockSize
 		if err := j.copyEntry(h, e, tr); err != nil {
-			return j.rootCause(in, err)
+			return j.pickRootCause(in, err)
 		}
 	}
 	if in.n < end+2*blockSize {
@@ -116,11 +116,11 @@ func (j *tarValidator) validateTar(r io.Reader) error {
 		return err
 	}
 	j.tarBytes = in.n
-	return j.runFinalChecks()
+	return j.checkCompletenessAndSymlinks()
 }
 
-// rootCause returns the error that came first: that of the reader, of the sink or of the tar.
-func (j *tarValidator) rootCause(in *limitedReader, err error) error {
+// pickRootCause returns the error that came first: that of the reader, of the sink or of the tar.
+func (j *tarValidator) pickRootCause(in *limitedReader, err error) error {
 	switch {
 	case in.err != nil:
 		return in.err
@@ -156,7 +156,7 @@ func (j *tarValidator) copyEntry(h *tar.Header, e Entry, content io.Reader) erro
 		return err
 	}
 	if e.Type == File {
-		digest, err := j.copyContent(content, e)
+		digest, err := j.copyAndHashContent(content, e)
 		if err != nil {
 			return err
 		}
@@ -172,7 +172,7 @@ func (j *tarValidator) copyEntry(h *tar.Header, e Entry, content io.Reader) erro
 	return nil
 }
 
-func (j *tarValidator) copyContent(r io.Reader, e Entry) (string, error) {
+func (j *tarValidator) copyAndHashContent(r io.Reader, e Entry) (string, error) {
 	digest := sha256.New()
 	if !j.skipFileHashes {
 		r = io.TeeReader(r, digest)
@@ -195,7 +195,7 @@ func (j *tarValidator) copyContent(r io.Reader, e Entry) (string, error) {
 func sanitizeHeader(h *tar.Header, e Entry) *tar.Header {
 	out := &tar.Header{
 		Typeflag: h.Typeflag, Name: e.Path, Linkname: e.Link, Size: e.Size, Mode: int64(e.Mode),
-		Uid: e.UID, Gid: e.GID, Uname: h.Uname, Gname: h.Gname, ModTime: clampTime(h.ModTime),
+		Uid: e.UID, Gid: e.GID, Uname: h.Uname, Gname: h.Gname, ModTime: clampModTime(h.ModTime),
 	}
 	if e.Type == Dir {
 		out.Name += "/"
@@ -214,8 +214,8 @@ func sanitizeHeader(h *tar.Header, e Entry) *tar.Header {
 	return out
 }
 
-// clampTime returns a time that every file system and tar format supports. The zero time, which means none, is kept.
-func clampTime(t time.Time) time.Time {
+// clampModTime returns a time that every file system and tar format supports. The zero time, which means none, is kept.
+func clampModTime(t time.Time) time.Time {
 	switch {
 	case t.IsZero():
 		return t
@@ -241,7 +241,7 @@ func (j *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
 	if err := j.addToIndex(e); err != nil {
 		return Entry{}, err
 	}
-	if err := j.checkSetID(e); err != nil {
+	if err := j.rejectSetuidSetgid(e); err != nil {
 		return Entry{}, err
 	}
 	if j.compareEntries {
@@ -251,7 +251,7 @@ func (j *tarValidator) validateEntry(h *tar.Header) (Entry, error) {
 }
 
 func (j *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
-	name, err := j.cleanName(h.Name)
+	name, err := j.validateAndCleanPath(h.Name)
 	if err != nil {
 		return Entry{}, err
 	}
@@ -265,12 +265,12 @@ func (j *tarValidator) parseEntry(h *tar.Header) (Entry, error) {
 		e.Type = Symlink
 	case tar.TypeLink:
 		e.Type = Hardlink
-		if e.Link, err = j.cleanName(h.Linkname); err != nil {
+		if e.Link, err = j.validateAndCleanPath(h.Linkname); err != nil {
 			return Entry{}, err
 		}
 	default:
 		return Entry{}, preconditionErrorf("%q is %s: a backup holds files, directories and links only; leave it out",
-			name, typeName(h.Typeflag))
+			name, describeUnsupportedTarType(h.Typeflag))
 	}
 	return e, checkEntryConsistency(h, e)
 }
@@ -300,7 +300,7 @@ func checkEntryConsistency(h *tar.Header, e Entry) error {
 	return nil
 }
 
-func typeName(flag byte) string {
+func describeUnsupportedTarType(flag byte) string {
 	switch flag {
 	case tar.TypeChar, tar.TypeBlock:
 		return "a device node"
@@ -314,8 +314,8 @@ func typeName(flag byte) string {
 	return fmt.Sprintf("of type %q", flag)
 }
 
-// cleanName returns a name as the manifest stores it, or refuses the name.
-func (j *tarValidator) cleanName(name string) (string, error) {
+// validateAndCleanPath returns a name as the manifest stores it, or refuses the name.
+func (j *tarValidator) validateAndCleanPath(name string) (string, error) {
 	switch {
 	case name == "" || len(name) > maxPathLen:
 		return "", preconditionErrorf("%.100q is empty or longer than %d bytes", name, maxPathLen)
@@ -374,9 +374,9 @@ func (j *tarValidator) addToIndex(e Entry) error {
 	return nil
 }
 
-// checkSetID refuses files with set-ID bits, unless AllowSetID permits them. On directories the bits are harmless. For a hard
+// rejectSetuidSetgid refuses files with set-ID bits, unless AllowSetID permits them. On directories the bits are harmless. For a hard
 // link, both names must be permitted.
-func (j *tarValidator) checkSetID(e Entry) error {
+func (j *tarValidator) rejectSetuidSetgid(e Entry) error {
 	mode := e.Mode
 	if e.Type == Hardlink {
 		mode |= j.entries[j.index[e.Link]].Mode
@@ -418,8 +418,8 @@ func describeEntry(e Entry) string {
 	return s
 }
 
-// runFinalChecks makes the checks that need all entries.
-func (j *tarValidator) runFinalChecks() error {
+// checkCompletenessAndSymlinks makes the checks that need all entries.
+func (j *tarValidator) checkCompletenessAndSymlinks() error {
 	if j.compareEntries && len(j.entries) < len(j.wantEntries) {
 		return preconditionErrorf("the archive ends after %d entries, the manifest lists %d: %q is missing",
 			len(j.entries), len(j.wantEntries), j.wantEntries[len(j.entries)].Path)

@@ -144,7 +144,7 @@ func fixHeaderChecksum(data []byte) []byte {
 func TestCheckRefuses(t *testing.T) {
 	for name, data := range maliciousTars(t) {
 		t.Run(name, func(t *testing.T) {
-			_, err := backup.Check(t.Context(), bytes.NewReader(data))
+			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
 			requireKind(t, lifecycle.Precondition, err)
 
 			store := newMemoryStore()
@@ -215,7 +215,7 @@ func TestCheckAccepts(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			data := append(buildTar(t, tt.items...), make([]byte, 10240)...) // tar fills its records
-			entries, err := backup.Check(t.Context(), bytes.NewReader(data), tt.opts...)
+			entries, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), tt.opts...)
 			require.NoError(t, err)
 			var got []string
 			for _, e := range entries {
@@ -236,25 +236,25 @@ func TestAllowLinksToRejectsEscapes(t *testing.T) {
 		{symlinkEntry("a/l", "../dev/../etc/shadow")},
 		{symlinkEntry("b", "/dev/x"), symlinkEntry("srv/l", "../b/../../etc")},
 	} {
-		_, err := backup.Check(t.Context(), bytes.NewReader(buildTar(t, items...)), allow)
+		_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, items...)), allow)
 		requireKind(t, lifecycle.Precondition, err)
 	}
 }
 
 func TestCheckLimits(t *testing.T) {
 	data := buildTar(t, fileEntry("a", "x"), fileEntry("b", "x"))
-	_, err := backup.Check(t.Context(), bytes.NewReader(data), backup.WithLimits(backup.Limits{MaxEntries: 2, MaxBytes: int64(len(data))}))
+	_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), backup.WithLimits(backup.Limits{MaxEntries: 2, MaxBytes: int64(len(data))}))
 	require.NoError(t, err)
 	for _, l := range []backup.Limits{{MaxEntries: 1}, {MaxBytes: int64(len(data)) - 1}} {
-		_, err = backup.Check(t.Context(), bytes.NewReader(data), backup.WithLimits(l))
+		_, err = backup.ValidateTar(t.Context(), bytes.NewReader(data), backup.WithLimits(l))
 		requireKind(t, lifecycle.Precondition, err)
 	}
 	deep := buildTar(t, fileEntry("a/b/c", "x"))
 	for depth, ok := range map[int]bool{2: false, 3: true} {
-		_, err = backup.Check(t.Context(), bytes.NewReader(deep), backup.WithLimits(backup.Limits{MaxDepth: depth}))
+		_, err = backup.ValidateTar(t.Context(), bytes.NewReader(deep), backup.WithLimits(backup.Limits{MaxDepth: depth}))
 		require.Equal(t, ok, err == nil, "%v", err)
 	}
-	_, err = backup.Check(t.Context(), nil)
+	_, err = backup.ValidateTar(t.Context(), nil)
 	requireKind(t, lifecycle.Invalid, err)
 }
 
@@ -281,7 +281,7 @@ func TestAllowSetID(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			_, err := backup.Check(t.Context(), bytes.NewReader(buildTar(t, tt.items...)), backup.AllowSetID(tt.paths...))
+			_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, tt.items...)), backup.AllowSetID(tt.paths...))
 			if tt.ok {
 				require.NoError(t, err)
 				return
@@ -296,7 +296,7 @@ func TestAllowSetID(t *testing.T) {
 func TestTruncatedAnywhere(t *testing.T) {
 	data := buildTar(t, home...)
 	for n := range len(data) {
-		_, err := backup.Check(t.Context(), bytes.NewReader(data[:n]))
+		_, err := backup.ValidateTar(t.Context(), bytes.NewReader(data[:n]))
 		requireKind(t, lifecycle.Precondition, err)
 	}
 	store := newMemoryStore()
@@ -315,7 +315,7 @@ func TestCheckRefusesConcatenatedTars(t *testing.T) {
 		"one zero block": append(bytes.Clone(one[:len(one)-512]), two...),
 		"after a record": append(append(bytes.Clone(one), make([]byte, 10240)...), two...),
 	} {
-		entries, err := backup.Check(t.Context(), bytes.NewReader(data))
+		entries, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
 		require.Error(t, err, name)
 		requireKind(t, lifecycle.Precondition, err)
 		require.Empty(t, entries)
@@ -373,7 +373,7 @@ func TestSymlinkResolutionIsBounded(t *testing.T) {
 		items = append(items, symlinkEntry(fmt.Sprintf("m%d", i), "l1/f"))
 	}
 	start := time.Now()
-	_, err := backup.Check(t.Context(), bytes.NewReader(buildTar(t, items...)))
+	_, err := backup.ValidateTar(t.Context(), bytes.NewReader(buildTar(t, items...)))
 	requireKind(t, lifecycle.Precondition, err)
 	require.ErrorContains(t, err, "too long to follow")
 	require.Less(t, time.Since(start), time.Minute)
@@ -388,7 +388,7 @@ func FuzzCheck(f *testing.F) {
 	f.Add(buildTarWithPAXRecord(f, "size", "1", fileEntry("f", "xx")))
 	limits := backup.WithLimits(backup.Limits{MaxEntries: 100, MaxBytes: 1 << 20})
 	f.Fuzz(func(t *testing.T, data []byte) {
-		want, err := backup.Check(t.Context(), bytes.NewReader(data), limits)
+		want, err := backup.ValidateTar(t.Context(), bytes.NewReader(data), limits)
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)
 			return
@@ -397,7 +397,7 @@ func FuzzCheck(f *testing.F) {
 		store := newMemoryStore()
 		mustCreate(t, store, data, limits, backup.AllowEmpty())
 		_, err = backup.Restore(t.Context(), store, prefix, func(ctx context.Context, r io.Reader, _ backup.Manifest) error {
-			got, err := backup.Check(ctx, r)
+			got, err := backup.ValidateTar(ctx, r)
 			require.Empty(t, cmp.Diff(want, got))
 			return err
 		}, limits)

@@ -10,22 +10,22 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// CheckStore tests a store before a node's files depend on it: CheckStore puts a small object under
+// CheckStoreRoundTrip tests a store before a node's files depend on it: CheckStoreRoundTrip puts a small object under
 // "lifecycle-check/", reads the object back, and deletes it.
 //
 // Errors: those of the store, such as Precondition for a public bucket; Unavailable if the store
 // returns other bytes than it was given.
-func CheckStore(ctx context.Context, store Store) error {
+func CheckStoreRoundTrip(ctx context.Context, store Store) error {
 	text := rand.Text()
 	key := "lifecycle-check/" + text
 	err := store.Put(ctx, key, strings.NewReader(text))
 	if err == nil {
-		err = errors.Join(compareObject(ctx, store, key, text), store.Delete(ctx, key))
+		err = errors.Join(checkObjectContent(ctx, store, key, text), store.Delete(ctx, key))
 	}
-	return lifecycle.WrapOp(err, "backup.CheckStore")
+	return lifecycle.WrapOp(err, "backup.CheckStoreRoundTrip")
 }
 
-func compareObject(ctx context.Context, store Store, key, want string) error {
+func checkObjectContent(ctx context.Context, store Store, key, want string) error {
 	body, err := store.Get(ctx, key)
 	if err != nil {
 		return err

@@ -30,9 +30,9 @@ type Info struct {
 	Meta json.RawMessage
 }
 
-// Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax, ustar or GNU) with names relative to the root directory. It returns the requested paths that do not exist on the node, which the manifest then lists. The context of write is canceled when the archive cannot be stored, or when [Check] would refuse it.
+// Create stores a backup under prefix. The function write must write a plain tar (POSIX.1-2001 pax, ustar or GNU) with names relative to the root directory. It returns the requested paths that do not exist on the node, which the manifest then lists. The context of write is canceled when the archive cannot be stored, or when [ValidateTar] would refuse it.
 //
-// The archive is checked, hashed and compressed while it is stored, in limited memory and without a temporary file. The manifest is stored after the archive. If a complete backup of the same host and run exists, Create returns it without calling write, so a resumed run may call Create again. When several attempts run at the same time, the first to finish makes the backup, and the others return that backup. [Retain] removes the archives of killed attempts.
+// The archive is checked, hashed and compressed while it is stored, in limited memory and without a temporary file. The manifest is stored after the archive. If a complete backup of the same host and run exists, Create returns it without calling write, so a resumed run may call Create again. When several attempts run at the same time, the first to finish makes the backup, and the others return that backup. [ApplyRetentionPolicy] removes the archives of killed attempts.
 //
 // If store is a [Sealer], the archive is encrypted. The manifest then lists no entries, because names and hashes would reveal information about the files.
 //
@@ -52,7 +52,7 @@ func Create(ctx context.Context, store Store, prefix string, info Info,
 func createBackup(ctx context.Context, store Store, prefix string, info Info,
 	write func(context.Context, io.Writer) ([]string, error), o options,
 ) (Manifest, error) {
-	at, err := checkStoreAndPrefix(store, prefix)
+	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -66,7 +66,7 @@ func createBackup(ctx context.Context, store Store, prefix string, info Info,
 		return m, err
 	}
 	name := newArchiveName()
-	m, err := storeArchive(ctx, store, prefix+"/"+name, write, o)
+	m, err := compressAndStoreArchive(ctx, store, prefix+"/"+name, write, o)
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -125,8 +125,8 @@ func (f *firstError) recordError(err error) error {
 	return err
 }
 
-// storeArchive checks, compresses and stores the archive. Pipes connect three stages: write, which runs in this goroutine, the validator with the compressor, and the store. Each stage records its error before it closes its pipes, which ends the other stages.
-func storeArchive(ctx context.Context, store Store, key string,
+// compressAndStoreArchive checks, compresses and stores the archive. Pipes connect three stages: write, which runs in this goroutine, the validator with the compressor, and the store. Each stage records its error before it closes its pipes, which ends the other stages.
+func compressAndStoreArchive(ctx context.Context, store Store, key string,
 	write func(context.Context, io.Writer) ([]string, error), o options,
 ) (Manifest, error) {
 	wctx, stop := context.WithCancel(ctx)
@@ -137,7 +137,7 @@ func storeArchive(ctx context.Context, store Store, key string,
 	defer plainW.CloseWithError(errReaderStopped) // in case write panics
 
 	j, packed := newTarValidator(o, io.Discard), &countingWriter{w: packedW}
-	stored := &storeReader{ctx: ctx, r: packedR, hash: sha256.New()} // hashed as the store reads, in parallel with compression
+	stored := &hashingContextReader{ctx: ctx, r: packedR, hash: sha256.New()} // hashed as the store reads, in parallel with compression
 	var sealed *Sealing
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -148,7 +148,7 @@ func storeArchive(ctx context.Context, store Store, key string,
 				j.tarHash, j.skipFileHashes = sha256.New(), true
 			}
 			if err == nil {
-				err = validateAndCompress(&storeReader{ctx: ctx, r: plainR}, j, packed, out)
+				err = validateAndCompress(&hashingContextReader{ctx: ctx, r: plainR}, j, packed, out)
 			}
 			return err
 		}))

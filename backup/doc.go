@@ -22,10 +22,10 @@
 //		return untarOnNode(ctx, tar)
 //	})
 //
-// [Extract] unpacks a backup into a directory for inspection, and [RestoreChanges] lists what a restore changed. [List] and [Latest]
-// find backups. [Remove] removes one backup, and [Retain] all that a policy does not keep, but never the last good one.
+// [Extract] unpacks a backup into a directory for inspection, and [PredictRestoreChanges] lists what a restore changed. [List] and [Latest]
+// find backups. [Remove] removes one backup, and [ApplyRetentionPolicy] all that a policy does not keep, but never the last good one.
 //
-// [Check] checks the content of an archive when it is made and whenever it is read. Limits apply to its size, entries, depth and
+// [ValidateTar] checks the content of an archive when it is made and whenever it is read. Limits apply to its size, entries, depth and
 // compression ([WithLimits]). Devices, links that lead out of the archive ([AllowLinksTo]) and set-ID files ([AllowSetID]) are
 // refused. Archives of any size need only some tens of MiB of memory.
 //

@@ -156,7 +156,7 @@ func ExampleLatest() {
 }
 
 // Old backups are removed by a policy. It is tried with DryRun first.
-func ExampleRetain() {
+func ExampleApplyRetentionPolicy() {
 	ctx := context.Background()
 	store, _, remove := exampleStore(ctx)
 	defer remove()
@@ -170,9 +170,9 @@ func ExampleRetain() {
 		}
 	}
 
-	_, err := backup.Retain(ctx, store, "ncn-w001", backup.RetentionPolicy{})
+	_, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{})
 	fmt.Println(err)
-	all, err := backup.Retain(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2}, backup.DryRun())
+	all, err := backup.ApplyRetentionPolicy(ctx, store, "ncn-w001", backup.RetentionPolicy{KeepLast: 2}, backup.DryRun())
 	for _, b := range all {
 		fmt.Println(b.Time.Format(time.DateOnly), b.Condition, b.Removed, b.Reason)
 	}
@@ -185,8 +185,8 @@ func ExampleRetain() {
 	// <nil>
 }
 
-// RestoreChanges computes what a restore changed, from the hashes of the earlier files.
-func ExampleRestoreChanges() {
+// PredictRestoreChanges computes what a restore changed, from the hashes of the earlier files.
+func ExamplePredictRestoreChanges() {
 	ctx := context.Background()
 	store, prefix, remove := exampleStore(ctx)
 	defer remove()
@@ -200,7 +200,7 @@ func ExampleRestoreChanges() {
 		return
 	}
 	before := map[string]string{"root/.ssh/authorized_keys": "another sum"} // asked of the node before the restore
-	for _, c := range backup.RestoreChanges(m, before) {
+	for _, c := range backup.PredictRestoreChanges(m, before) {
 		fmt.Println(c.Path, c.Effect)
 	}
 	// Output: root/.ssh/authorized_keys replaced

@@ -21,7 +21,7 @@ import (
 // Errors are those of [Restore], Precondition when dir is not empty or is world-writable, and Unavailable when dir cannot be
 // written. After an error, dir may contain some of the files.
 func Extract(ctx context.Context, store Store, prefix, dir string, opts ...Option) ([]Entry, error) {
-	at, err := checkStoreAndPrefix(store, prefix)
+	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err == nil && dir == "" {
 		err = lifecycle.Invalid.Errorf("the target directory is not set: pass its path")
 	}
@@ -106,7 +106,7 @@ func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 			return fmt.Errorf("%s: %w", h.Name, err)
 		}
 	}
-	tree := newTarValidator(o, io.Discard).addCheckedEntries(m.Entries)
+	tree := newTarValidator(o, io.Discard).indexValidatedEntries(m.Entries)
 	for _, e := range m.Entries {
 		if e.Type != Symlink || path.IsAbs(e.Link) {
 			continue
@@ -122,8 +122,8 @@ func (x *extractor) unpackTar(r io.Reader, m Manifest, o options) error {
 	return nil
 }
 
-// addCheckedEntries adds entries that were validated before to the index.
-func (j *tarValidator) addCheckedEntries(entries []Entry) *tarValidator {
+// indexValidatedEntries adds entries that were validated before to the index.
+func (j *tarValidator) indexValidatedEntries(entries []Entry) *tarValidator {
 	for _, e := range entries {
 		_ = j.addToIndex(e)
 		j.entries = append(j.entries, e)

@@ -35,8 +35,8 @@ func Latest(ctx context.Context, store Store, host string) (Summary, error) {
 	return all[0], nil
 }
 
-// listObjects returns the objects of all backups of host.
-func listObjects(ctx context.Context, store Store, host string) ([]Object, error) {
+// listHostObjects returns the objects of all backups of host.
+func listHostObjects(ctx context.Context, store Store, host string) ([]Object, error) {
 	if store == nil {
 		return nil, lifecycle.Invalid.Errorf("the backup.Store is nil: set one, such as dirstore.New(…)")
 	}
@@ -47,7 +47,7 @@ func listObjects(ctx context.Context, store Store, host string) ([]Object, error
 }
 
 func listBackups(ctx context.Context, store Store, host string) ([]Summary, error) {
-	objects, err := listObjects(ctx, store, host)
+	objects, err := listHostObjects(ctx, store, host)
 	if err != nil {
 		return nil, err
 	}

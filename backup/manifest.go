@@ -92,18 +92,18 @@ type Entry struct {
 	Link   string `json:"link,omitempty"`   // target of a link
 }
 
-// Load returns the manifest of the backup under prefix, after checking that it is undamaged and belongs to that host and run. The
+// LoadManifest returns the manifest of the backup under prefix, after checking that it is undamaged and belongs to that host and run. The
 // manifest of a sealed backup lists no entries. Load does not read the archive: use [Verify] to check a backup.
 //
 // Errors: NotFound when there is no complete backup, Precondition for a manifest that is damaged, of another host or written by a
 // newer version, Invalid for a malformed prefix, and the store's own.
-func Load(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
-	at, err := checkStoreAndPrefix(store, prefix)
+func LoadManifest(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
+	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
-		return Manifest{}, lifecycle.WrapOp(err, "backup.Load")
+		return Manifest{}, lifecycle.WrapOp(err, "backup.LoadManifest")
 	}
 	m, err := loadManifest(ctx, store, prefix, at, newOptions(opts))
-	return m, lifecycle.Wrap(err, "backup.Load", at.host)
+	return m, lifecycle.Wrap(err, "backup.LoadManifest", at.host)
 }
 
 // archiveName returns the name of the archive beneath the prefix.
@@ -115,7 +115,7 @@ func loadManifest(ctx context.Context, store Store, prefix string, at parsedPref
 		return Manifest{}, err
 	}
 	defer r.Close()
-	src := &storeReader{ctx: ctx, r: r}
+	src := &hashingContextReader{ctx: ctx, r: r}
 	data, err := io.ReadAll(io.LimitReader(src, maxManifestBytes+1))
 	if err != nil {
 		return Manifest{}, newStoreReadError(prefix+manifestName, err)
@@ -184,7 +184,7 @@ func decodeManifest(data []byte, limit int) (Manifest, error) {
 	return m, nil
 }
 
-// corruptionError proves that an object was changed after it was written. Only then does [Retain] treat a backup as damaged. After other errors the backup may be good: a newer program wrote it, it is encrypted for other keys, or the options refuse it.
+// corruptionError proves that an object was changed after it was written. Only then does [ApplyRetentionPolicy] treat a backup as damaged. After other errors the backup may be good: a newer program wrote it, it is encrypted for other keys, or the options refuse it.
 type corruptionError struct{ error }
 
 func (d corruptionError) Unwrap() error { return d.error }

@@ -13,9 +13,9 @@ import (
 
 func TestLoad(t *testing.T) {
 	store := newMemoryStore()
-	_, err := backup.Load(t.Context(), store, prefix)
+	_, err := backup.LoadManifest(t.Context(), store, prefix)
 	requireKind(t, lifecycle.NotFound, err)
-	_, err = backup.Load(t.Context(), nil, prefix)
+	_, err = backup.LoadManifest(t.Context(), nil, prefix)
 	requireKind(t, lifecycle.Invalid, err)
 
 	good := mustCreate(t, store, buildTar(t, home...))
@@ -35,7 +35,7 @@ func TestLoad(t *testing.T) {
 		"many entries":    `{"version":1,"entries":[` + strings.Repeat("{},", 50) + "{}]}",
 	} {
 		store.objects[prefix+manifestKey] = []byte(bad)
-		_, err = backup.Load(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 20}))
+		_, err = backup.LoadManifest(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 20}))
 		require.Error(t, err, what)
 		requireKind(t, lifecycle.Precondition, err)
 	}
@@ -62,7 +62,7 @@ func FuzzLoad(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		store := newMemoryStore()
 		store.objects[prefix+manifestKey] = data
-		m, err := backup.Load(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 50}))
+		m, err := backup.LoadManifest(t.Context(), store, prefix, backup.WithLimits(backup.Limits{MaxEntries: 50}))
 		if err != nil {
 			requireKind(t, lifecycle.Precondition, err)
 			return

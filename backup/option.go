@@ -85,17 +85,17 @@ func AllowSetID(paths ...string) Option {
 	}
 }
 
-// AcceptSealed lets [Verify] and [Retain] accept an encrypted archive without a key to decrypt it, if the stored archive has the size and hash in the manifest. That does not prove that the backup can be restored: without its key, the backup is useless. The manifest that Verify returns then lists no entries. A wrong key is still an error.
+// AcceptSealed lets [Verify] and [ApplyRetentionPolicy] accept an encrypted archive without a key to decrypt it, if the stored archive has the size and hash in the manifest. That does not prove that the backup can be restored: without its key, the backup is useless. The manifest that Verify returns then lists no entries. A wrong key is still an error.
 func AcceptSealed() Option {
 	return func(o *options) { o.acceptSealed = true }
 }
 
-// DryRun makes [Retain] report its decisions without removing anything.
+// DryRun makes [ApplyRetentionPolicy] report its decisions without removing anything.
 func DryRun() Option {
 	return func(o *options) { o.dryRun = true }
 }
 
-// AsOf sets the current time for [Retain]. Default: the system clock.
+// AsOf sets the current time for [ApplyRetentionPolicy]. Default: the system clock.
 func AsOf(t time.Time) Option {
 	return func(o *options) { o.now = t }
 }

@@ -48,8 +48,8 @@ func parsePrefix(prefix string) (parsedPrefix, error) {
 	return parsedPrefix{}, lifecycle.Invalid.Errorf("%.200q is not the prefix of a backup: want %s/<host>/<time>-<run>, as backup.Prefix makes it", prefix, rootPrefix)
 }
 
-// checkStoreAndPrefix checks the arguments that all functions have, and parses the prefix.
-func checkStoreAndPrefix(store Store, prefix string) (parsedPrefix, error) {
+// checkStoreAndParsePrefix checks the arguments that all functions have, and parses the prefix.
+func checkStoreAndParsePrefix(store Store, prefix string) (parsedPrefix, error) {
 	if store == nil {
 		return parsedPrefix{}, lifecycle.Invalid.Errorf("the backup.Store is nil: set one, such as dirstore.New(…)")
 	}

@@ -17,7 +17,7 @@ import (
 // The reader returns io.EOF only if the whole archive is unchanged, and otherwise an error. A sink that returns nil before it has
 // read the whole archive is an error.
 //
-// The returned manifest lists the restored entries, in order. [RestoreChanges] returns what the restore changed on the node, given the
+// The returned manifest lists the restored entries, in order. [PredictRestoreChanges] returns what the restore changed on the node, given the
 // hashes of the earlier files.
 //
 // Before sink is called, errors are those of Verify, and nothing was changed. Afterwards: Conflict when the archive changed in
@@ -26,7 +26,7 @@ import (
 func Restore(ctx context.Context, store Store, prefix string,
 	sink func(ctx context.Context, tar io.Reader, m Manifest) error, opts ...Option,
 ) (Manifest, error) {
-	at, err := checkStoreAndPrefix(store, prefix)
+	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err == nil && sink == nil {
 		err = lifecycle.Invalid.Errorf("sink is nil: give a function that unpacks the files")
 	}
@@ -62,14 +62,14 @@ func restoreBackup(ctx context.Context, store Store, prefix string, at parsedPre
 	defer stop() // in case sink panics
 	sinkErr := sink(ctx, r, m)
 	stop()
-	if err := restoreError(sent, sinkErr); err != nil {
+	if err := pickRestoreError(sent, sinkErr); err != nil {
 		return Manifest{}, err
 	}
 	return m, nil
 }
 
-// restoreError returns the cause of a failed restore: the error of sending the files, or that of sink.
-func restoreError(sent, sink error) error {
+// pickRestoreError returns the cause of a failed restore: the error of sending the files, or that of sink.
+func pickRestoreError(sent, sink error) error {
 	switch {
 	case sent == nil:
 		return sink

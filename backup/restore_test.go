@@ -66,7 +66,7 @@ func TestRestore(t *testing.T) {
 		require.Empty(t, cmp.Diff(want, m))
 		all, err := io.ReadAll(r)
 		require.NoError(t, err)
-		entries, err := backup.Check(t.Context(), bytes.NewReader(all))
+		entries, err := backup.ValidateTar(t.Context(), bytes.NewReader(all))
 		require.NoError(t, err)
 		require.Empty(t, cmp.Diff(want.Entries, entries))
 		var contents map[string]string

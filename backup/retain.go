@@ -15,7 +15,7 @@ import (
 // unfinishedAge is the age at which an archive without a manifest counts as unfinished. A younger archive may belong to a running backup.
 const unfinishedAge = 24 * time.Hour
 
-// RetentionPolicy selects the backups of a host that [Retain] keeps. A good backup is kept if any of KeepLast, KeepWithin and Prefixes selects it. Without KeepLast and KeepWithin, all good backups are kept. The zero RetentionPolicy is refused, because it selects nothing.
+// RetentionPolicy selects the backups of a host that [ApplyRetentionPolicy] keeps. A good backup is kept if any of KeepLast, KeepWithin and Prefixes selects it. Without KeepLast and KeepWithin, all good backups are kept. The zero RetentionPolicy is refused, because it selects nothing.
 type RetentionPolicy struct {
 	KeepLast   int           // number of newest good backups
 	KeepWithin time.Duration // maximum age of good backups, relative to the newest good one
@@ -25,7 +25,7 @@ type RetentionPolicy struct {
 	DropUnfinished bool // remove archives without a manifest that are older than a day
 }
 
-// Condition is the condition of a backup, as [Retain] found it.
+// Condition is the condition of a backup, as [ApplyRetentionPolicy] found it.
 type Condition string
 
 // The conditions.
@@ -36,7 +36,7 @@ const (
 	Unfinished Condition = "unfinished" // an archive without a manifest
 )
 
-// RetentionResult reports what [Retain] did with one backup.
+// RetentionResult reports what [ApplyRetentionPolicy] did with one backup.
 type RetentionResult struct {
 	Prefix    string
 	Archive   string    // for an unfinished backup, the archive's name beneath the prefix
@@ -46,7 +46,7 @@ type RetentionResult struct {
 	Reason    string // why the backup was kept or removed, or cannot be used
 }
 
-// Retain verifies all backups of host, removes the good ones that keep does not select, and returns a result for each backup, newest first.
+// ApplyRetentionPolicy verifies all backups of host, removes the good ones that keep does not select, and returns a result for each backup, newest first.
 //
 // Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified backups are never removed. Only good backups count for KeepLast, and the newest good backup is always kept. A good backup with a time in the future is kept, and does not count. If no backup is good, none is removed, because a damaged backup may be all that is left.
 //
@@ -55,9 +55,9 @@ type RetentionResult struct {
 // Like [Remove], Retain removes the manifest before the archive. A crash in between leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished removes it later.
 //
 // Errors: Invalid for bad arguments and for the zero RetentionPolicy; Precondition, together with the results, when no backup is good; and those of the store. After an error during verification, nothing was removed. After an error during removal, Removed tells which backups are gone. Retain can be called again after any error.
-func Retain(ctx context.Context, store Store, host string, keep RetentionPolicy, opts ...Option) ([]RetentionResult, error) {
+func ApplyRetentionPolicy(ctx context.Context, store Store, host string, keep RetentionPolicy, opts ...Option) ([]RetentionResult, error) {
 	all, err := applyRetention(ctx, store, host, keep, newOptions(opts))
-	return all, lifecycle.Wrap(err, "backup.Retain", host)
+	return all, lifecycle.Wrap(err, "backup.ApplyRetentionPolicy", host)
 }
 
 func applyRetention(ctx context.Context, store Store, host string, keep RetentionPolicy, o options) ([]RetentionResult, error) {
@@ -77,7 +77,7 @@ func applyRetention(ctx context.Context, store Store, host string, keep Retentio
 		return toRetentionResults(all), nil
 	}
 	if err := checkKeptBackupsExist(ctx, store, host, all); err != nil {
-		return markNotRemoved(all, all), err
+		return markRemovalFailed(all, all), err
 	}
 	return removeMarked(ctx, store, all)
 }
@@ -122,7 +122,7 @@ func (f storedBackup) lastModified() time.Time {
 
 // verifyAllBackups finds and verifies all backups of host, newest first. Other objects are ignored.
 func verifyAllBackups(ctx context.Context, store Store, host string, o options) ([]storedBackup, error) {
-	objects, err := listObjects(ctx, store, host)
+	objects, err := listHostObjects(ctx, store, host)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func verifyAllBackups(ctx context.Context, store Store, host string, o options) 
 	for _, f := range groupByBackup(objects) {
 		strays := f.archives
 		if f.hasManifest {
-			if strays, err = f.determineCondition(ctx, store, o); err != nil {
+			if strays, err = f.verifyAndSetCondition(ctx, store, o); err != nil {
 				return nil, err
 			}
 			all = append(all, f)
@@ -175,9 +175,9 @@ func groupByBackup(objects []Object) []storedBackup {
 	return all
 }
 
-// determineCondition sets the condition of a backup that has a manifest, and returns the archives that the manifest does not name. Errors that
+// verifyAndSetCondition sets the condition of a backup that has a manifest, and returns the archives that the manifest does not name. Errors that
 // do not concern the backup itself are returned.
-func (f *storedBackup) determineCondition(ctx context.Context, store Store, o options) (strays []Object, err error) {
+func (f *storedBackup) verifyAndSetCondition(ctx context.Context, store Store, o options) (strays []Object, err error) {
 	m, err := loadManifest(ctx, store, f.Prefix, f.parsedPrefix, o)
 	if err == nil { // without a readable manifest, any of the archives may be the valid one
 		key := f.Prefix + "/" + m.archiveName()
@@ -269,7 +269,7 @@ func removeMarked(ctx context.Context, store Store, all []storedBackup) ([]Reten
 		if !all[i].Removed {
 			continue
 		}
-		again, err := isInProgress(ctx, store, all[i])
+		again, err := changedSinceListing(ctx, store, all[i])
 		switch {
 		case err == nil && again:
 			all[i].Removed, all[i].Reason = false, "the backup is in progress"
@@ -282,14 +282,14 @@ func removeMarked(ctx context.Context, store Store, all []storedBackup) ([]Reten
 			}
 		}
 		if err != nil {
-			return markNotRemoved(all[:i+1], all), err
+			return markRemovalFailed(all[:i+1], all), err
 		}
 	}
 	return toRetentionResults(all), nil
 }
 
-// isInProgress reports whether an unfinished archive has got a manifest or was replaced in the meantime.
-func isInProgress(ctx context.Context, store Store, f storedBackup) (bool, error) {
+// changedSinceListing reports whether an unfinished archive has got a manifest or was replaced in the meantime.
+func changedSinceListing(ctx context.Context, store Store, f storedBackup) (bool, error) {
 	if f.Condition != Unfinished {
 		return false, nil
 	}
@@ -307,8 +307,8 @@ func isInProgress(ctx context.Context, store Store, f storedBackup) (bool, error
 	return false, err
 }
 
-// markNotRemoved corrects the results of backups whose removal failed or was not attempted.
-func markNotRemoved(some, all []storedBackup) []RetentionResult {
+// markRemovalFailed corrects the results of backups whose removal failed or was not attempted.
+func markRemovalFailed(some, all []storedBackup) []RetentionResult {
 	for i := range some {
 		if some[i].Removed {
 			some[i].Removed, some[i].Reason = false, joinReasons(some[i].Reason, "the removal failed: the backup or a part of it still exists")

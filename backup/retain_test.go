@@ -121,12 +121,12 @@ func TestRetain(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newRetentionFixture(t, tt.stock)
 			before := maps.Clone(s.objects)
-			rehearsed, err := backup.Retain(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now), backup.DryRun())
+			rehearsed, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now), backup.DryRun())
 			require.NoError(t, err)
 			require.Equal(t, tt.want, formatRetentionResults(rehearsed))
 			require.Empty(t, cmp.Diff(before, s.objects), "a dry run removes nothing")
 
-			done, err := backup.Retain(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now))
+			done, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, tt.keep, backup.AsOf(s.now))
 			require.NoError(t, err)
 			require.Empty(t, cmp.Diff(rehearsed, done))
 			left := s.describeRemaining()
@@ -147,14 +147,14 @@ func TestRetainWithoutGoodBackup(t *testing.T) {
 		s := newRetentionFixture(t, letters)
 		before := maps.Clone(s.objects)
 		keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
-		all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
+		all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
 		requireKind(t, lifecycle.Precondition, err)
 		require.ErrorContains(t, err, "no backup of the host is good")
 		require.Len(t, all, len(letters))
 		require.Equal(t, strings.ToLower(formatRetentionResults(all)), formatRetentionResults(all))
 		require.Empty(t, cmp.Diff(before, s.objects))
 	}
-	all, err := backup.Retain(t.Context(), newMemoryStore(), info.Host, backup.RetentionPolicy{KeepLast: 1})
+	all, err := backup.ApplyRetentionPolicy(t.Context(), newMemoryStore(), info.Host, backup.RetentionPolicy{KeepLast: 1})
 	require.NoError(t, err, "a new node has no backup")
 	require.Empty(t, all)
 }
@@ -193,14 +193,14 @@ func retainError(t testing.TB, s backup.Store, host string, keep backup.Retentio
 	if shelf, ok := s.(*retentionFixture); ok && shelf == nil {
 		s = nil
 	}
-	_, err := backup.Retain(t.Context(), s, host, keep)
+	_, err := backup.ApplyRetentionPolicy(t.Context(), s, host, keep)
 	return err
 }
 
 func TestRetainKeepsNamedPrefixes(t *testing.T) {
 	s := newRetentionFixture(t, "gggdu")
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true, Prefixes: []string{s.made[2], s.made[3], s.made[4]}}
-	all, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
+	all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
 	require.Equal(t, "gGgdu", formatRetentionResults(all))
 	require.Equal(t, "+-++?", s.describeRemaining())
@@ -210,16 +210,16 @@ func TestRetainKeepsNamedPrefixes(t *testing.T) {
 func TestRetainWithFutureTimestamps(t *testing.T) {
 	s := newRetentionFixture(t, "ggggg")
 	now := s.now.Add(-36 * time.Hour) // the newest two are of the future
-	all, err := backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(now))
+	all, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "gggGG", formatRetentionResults(all))
 	require.Equal(t, "+++--", s.describeRemaining())
 	require.Contains(t, all[1].Reason, "a clock is or was wrong")
 
-	all, err = backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: time.Hour}, backup.AsOf(now.Add(-100*day)))
+	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepLast: 1, KeepWithin: time.Hour}, backup.AsOf(now.Add(-100*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ggg", formatRetentionResults(all), "with a clock that stands long ago, nothing is removed")
-	all, err = backup.Retain(t.Context(), s, info.Host, backup.RetentionPolicy{KeepWithin: day}, backup.AsOf(now.Add(1000*day)))
+	all, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, backup.RetentionPolicy{KeepWithin: day}, backup.AsOf(now.Add(1000*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ggG", formatRetentionResults(all), "one that is far ahead makes nothing old")
 }
@@ -235,7 +235,7 @@ func TestRetainIgnoresForeignObjects(t *testing.T) {
 		s.objects[key] = []byte("x")
 	}
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
-	_, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
+	_, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 	require.NoError(t, err)
 	require.Equal(t, "+--", s.describeRemaining())
 	for _, key := range foreign {
@@ -256,10 +256,10 @@ func TestRetainOrphanedArchives(t *testing.T) {
 		}
 		return s.now
 	}}
-	all, err := backup.Retain(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2}, backup.AsOf(now))
+	all, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "guug", formatRetentionResults(all))
-	all, err = backup.Retain(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true}, backup.AsOf(now))
+	all, err = backup.ApplyRetentionPolicy(t.Context(), store, info.Host, backup.RetentionPolicy{KeepLast: 2, DropUnfinished: true}, backup.AsOf(now))
 	require.NoError(t, err)
 	require.Equal(t, "guUg", formatRetentionResults(all))
 	require.Equal(t, s.made[0]+"/"+all[2].Archive, old)
@@ -303,7 +303,7 @@ func TestRetainKeepsBackupInProgress(t *testing.T) {
 			s := newRetentionFixture(t, "ug")
 			now := s.now.Add(40 * day)
 			store := fixedTimeStore{s, func(string) time.Time { return now.Add(-tt.modified) }}
-			_, err := backup.Retain(t.Context(), store, info.Host, keep, backup.AsOf(now))
+			_, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, keep, backup.AsOf(now))
 			require.NoError(t, err)
 			require.Equal(t, tt.want, s.describeRemaining())
 		})
@@ -315,7 +315,7 @@ func TestRetainKeepsBackupInProgress(t *testing.T) {
 		lists++
 		return s.now.Add(time.Duration(lists) * time.Minute)
 	}}
-	all, err := backup.Retain(t.Context(), store, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
+	all, err := backup.ApplyRetentionPolicy(t.Context(), store, info.Host, keep, backup.AsOf(s.now.Add(9*day)))
 	require.NoError(t, err)
 	require.Equal(t, "ug", formatRetentionResults(all))
 	require.Equal(t, "?+", s.describeRemaining())
@@ -329,7 +329,7 @@ func TestRetainInterrupted(t *testing.T) {
 		s := newRetentionFixture(t, "ggdugu")
 		later := backup.AsOf(s.now.Add(day))
 		crash := &faultyStore{Store: s, after: k}
-		all, err := backup.Retain(t.Context(), crash, info.Host, keep, later)
+		all, err := backup.ApplyRetentionPolicy(t.Context(), crash, info.Host, keep, later)
 		if crash.calls < k {
 			require.NoError(t, err)
 			require.True(t, removing, "a call that removes must have been hit")
@@ -347,14 +347,14 @@ func TestRetainInterrupted(t *testing.T) {
 		}
 		_, err = backup.Verify(t.Context(), s, s.made[0])
 		require.NoError(t, err, "call %d", k)
-		_, err = backup.Retain(t.Context(), s, info.Host, keep, later)
+		_, err = backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, later)
 		require.NoError(t, err)
 		require.Equal(t, "+-----", s.describeRemaining(), "call %d", k)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	s := newRetentionFixture(t, "gg")
-	_, err := backup.Retain(ctx, s, info.Host, keep)
+	_, err := backup.ApplyRetentionPolicy(ctx, s, info.Host, keep)
 	requireKind(t, lifecycle.Canceled, err)
 	require.Equal(t, "++", s.describeRemaining())
 }
@@ -377,7 +377,7 @@ func (s *deletingStore) Get(ctx context.Context, key string) (io.ReadCloser, err
 // Retain checks again that the kept backup exists before it removes another.
 func TestRetainNewestVanishes(t *testing.T) {
 	s := newRetentionFixture(t, "ggg")
-	all, err := backup.Retain(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(s.now))
+	all, err := backup.ApplyRetentionPolicy(t.Context(), &deletingStore{retentionFixture: s, all: 6}, info.Host, backup.RetentionPolicy{KeepLast: 1}, backup.AsOf(s.now))
 	requireKind(t, lifecycle.Conflict, err)
 	require.Equal(t, "ggg", formatRetentionResults(all))
 	require.Equal(t, "-++", s.describeRemaining())
@@ -396,7 +396,7 @@ func TestRetainInvariants(t *testing.T) {
 		}
 		s := newRetentionFixture(t, letters.String())
 		where := fmt.Sprintf("round %d: %s, %+v", round, letters.String(), keep)
-		_, err := backup.Retain(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
+		_, err := backup.ApplyRetentionPolicy(t.Context(), s, info.Host, keep, backup.AsOf(s.now))
 		var kind lifecycle.Kind
 		if errors.As(err, &kind) {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Invalid, lifecycle.Precondition}, kind, where)
@@ -427,7 +427,7 @@ func TestRetainTwice(t *testing.T) {
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := backup.Retain(t.Context(), s.memoryStore, info.Host, backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, backup.AsOf(s.now))
+			_, err := backup.ApplyRetentionPolicy(t.Context(), s.memoryStore, info.Host, backup.RetentionPolicy{KeepLast: 2, DropDamaged: true}, backup.AsOf(s.now))
 			done <- err
 		}()
 	}
@@ -443,7 +443,7 @@ func TestRestoreChanges(t *testing.T) {
 	store := newMemoryStore()
 	m := mustCreate(t, store, buildTar(t, home...))
 	keys := m.Entries[1]
-	all := backup.RestoreChanges(m, map[string]string{keys.Path: keys.SHA256, "root/.ssh/id_ed25519": hexSum([]byte("other"))})
+	all := backup.PredictRestoreChanges(m, map[string]string{keys.Path: keys.SHA256, "root/.ssh/id_ed25519": hexSum([]byte("other"))})
 	var got []string
 	for _, c := range all {
 		got = append(got, fmt.Sprint(c.Path, " ", c.Effect))
@@ -452,6 +452,6 @@ func TestRestoreChanges(t *testing.T) {
 		"root/.ssh laid", "root/.ssh/authorized_keys same", "root/.ssh/id_ed25519 replaced", "root/.ssh/id laid",
 		"root/.ssh/backup_keys laid",
 	}, got)
-	added := slices.IndexFunc(backup.RestoreChanges(m, nil), func(c backup.Change) bool { return c.Effect == backup.Added })
+	added := slices.IndexFunc(backup.PredictRestoreChanges(m, nil), func(c backup.Change) bool { return c.Effect == backup.Added })
 	require.Equal(t, 1, added)
 }

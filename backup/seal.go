@@ -35,7 +35,7 @@ type missingKeyError struct{ error }
 func (u missingKeyError) Unwrap() error { return u.error }
 
 // decryptArchive returns the compressed archive in src, and decrypts it if necessary.
-func decryptArchive(ctx context.Context, store Store, src *storeReader, m Manifest) (io.Reader, error) {
+func decryptArchive(ctx context.Context, store Store, src *hashingContextReader, m Manifest) (io.Reader, error) {
 	if m.Sealed == nil {
 		return src, nil
 	}

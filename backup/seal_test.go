@@ -80,13 +80,13 @@ func TestSealed(t *testing.T) {
 	again := mustCreate(t, store, nil)
 	require.Empty(t, cmp.Diff(m, again))
 
-	want, err := backup.Check(t.Context(), bytes.NewReader(data))
+	want, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
 	require.NoError(t, err)
 	opened, err := backup.Verify(t.Context(), store, prefix)
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(want, opened.Entries))
 	restored, err := backup.Restore(t.Context(), store, prefix, func(ctx context.Context, r io.Reader, m backup.Manifest) error {
-		got, err := backup.Check(ctx, r)
+		got, err := backup.ValidateTar(ctx, r)
 		require.Empty(t, cmp.Diff(want, got))
 		require.Empty(t, cmp.Diff(want, m.Entries))
 		return err
@@ -204,15 +204,15 @@ func TestSealedRetain(t *testing.T) {
 	}
 	locked := &fakeSealerStore{memoryStore: mem, locked: errNoKey}
 	keep := backup.RetentionPolicy{KeepLast: 1, DropDamaged: true, DropUnfinished: true}
-	all, err := backup.Retain(t.Context(), locked, info.Host, keep)
+	all, err := backup.ApplyRetentionPolicy(t.Context(), locked, info.Host, keep)
 	requireKind(t, lifecycle.Precondition, err)
 	require.Equal(t, "nnn", formatRetentionResults(all))
-	all, err = backup.Retain(t.Context(), locked, info.Host, keep, backup.AcceptSealed(), backup.DryRun())
+	all, err = backup.ApplyRetentionPolicy(t.Context(), locked, info.Host, keep, backup.AcceptSealed(), backup.DryRun())
 	require.NoError(t, err)
 	require.Equal(t, "gGG", formatRetentionResults(all))
-	all, err = backup.Retain(t.Context(), &fakeSealerStore{memoryStore: mem}, info.Host, keep)
+	all, err = backup.ApplyRetentionPolicy(t.Context(), &fakeSealerStore{memoryStore: mem}, info.Host, keep)
 	require.NoError(t, err)
 	require.Equal(t, "gGG", formatRetentionResults(all))
-	_, err = backup.Retain(t.Context(), &fakeSealerStore{memoryStore: mem, locked: errors.New("vault is down")}, info.Host, keep)
+	_, err = backup.ApplyRetentionPolicy(t.Context(), &fakeSealerStore{memoryStore: mem, locked: errors.New("vault is down")}, info.Host, keep)
 	requireKind(t, lifecycle.Internal, err)
 }

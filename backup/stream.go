@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// storeReader reads from a store until the context ends, and keeps the store's own error, which the layers above would wrap.
-type storeReader struct {
+// hashingContextReader reads from a store until the context ends, and keeps the store's own error, which the layers above would wrap.
+type hashingContextReader struct {
 	ctx  context.Context
 	r    io.Reader
 	hash hash.Hash // nil: not hashed
@@ -19,7 +19,7 @@ type storeReader struct {
 	err  error     // the first error other than io.EOF
 }
 
-func (s *storeReader) Read(p []byte) (int, error) {
+func (s *hashingContextReader) Read(p []byte) (int, error) {
 	if s.err == nil {
 		s.err = s.ctx.Err()
 	}

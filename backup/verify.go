@@ -16,7 +16,7 @@ import (
 const maxDecompressionWindow = 32 << 20
 
 // Verify reads the whole backup under prefix back from the store, compares every entry with the manifest by size and hash, and
-// makes the checks of [Check]. Erase nothing before Verify has succeeded (I4).
+// makes the checks of [ValidateTar]. Erase nothing before Verify has succeeded (I4).
 //
 // A sealed archive is decrypted, and the returned manifest lists its entries. Without a key, Verify can only compare the hash of
 // the encrypted archive. That does not prove that the backup can be restored, so Verify returns a Precondition error, unless
@@ -25,7 +25,7 @@ const maxDecompressionWindow = 32 << 20
 // Errors: Precondition when the backup is missing, incomplete, damaged, not of that host and run, or not safe to restore; Invalid
 // for bad arguments; Unavailable when reading fails; and the store's own. Each error names the difference.
 func Verify(ctx context.Context, store Store, prefix string, opts ...Option) (Manifest, error) {
-	at, err := checkStoreAndPrefix(store, prefix)
+	at, err := checkStoreAndParsePrefix(store, prefix)
 	if err != nil {
 		return Manifest{}, lifecycle.WrapOp(err, "backup.Verify")
 	}
@@ -75,7 +75,7 @@ func readAndCompareArchive(ctx context.Context, store Store, prefix string, m Ma
 		return nil, err
 	}
 	defer body.Close()
-	src := &storeReader{ctx: ctx, r: io.LimitReader(body, m.ArchiveBytes+1), hash: sha256.New()}
+	src := &hashingContextReader{ctx: ctx, r: io.LimitReader(body, m.ArchiveBytes+1), hash: sha256.New()}
 	j := newTarValidator(o, dst).expectManifest(m)
 	archive, err := decryptArchive(ctx, store, src, m)
 	if err == nil {
@@ -102,7 +102,7 @@ func decompressAndValidate(archive io.Reader, j *tarValidator) error {
 
 // classifyReadError returns the cause of a failure: the store, the sink, the source of the keys, or the archive. For the archive, blame also
 // checks whether the stored data are undamaged.
-func classifyReadError(key string, m Manifest, src *storeReader, j *tarValidator, err error) error {
+func classifyReadError(key string, m Manifest, src *hashingContextReader, j *tarValidator, err error) error {
 	switch {
 	case src.err != nil:
 		return newStoreReadError(key, src.err)
@@ -133,7 +133,7 @@ func classifyReadError(key string, m Manifest, src *storeReader, j *tarValidator
 }
 
 // checkArchiveHash reads the stored archive to its end, and compares size and hash with the manifest.
-func checkArchiveHash(m Manifest, key string, src *storeReader) error {
+func checkArchiveHash(m Manifest, key string, src *hashingContextReader) error {
 	_, err := io.Copy(io.Discard, src)
 	switch {
 	case err != nil:

@@ -54,7 +54,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 
 func TestVerifyReportsMismatch(t *testing.T) {
 	data := buildTar(t, fileEntry("a", "one"), dirEntry("d"), symlinkEntry("l", "a"))
-	good, err := backup.Check(t.Context(), bytes.NewReader(data))
+	good, err := backup.ValidateTar(t.Context(), bytes.NewReader(data))
 	require.NoError(t, err)
 	setID := fileEntry("a", "one")
 	setID.Mode = 0o4600

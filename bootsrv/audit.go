@@ -36,8 +36,8 @@ func newAuditor(tell func(FetchRecord), size int, log *slog.Logger) *auditor {
 		notEmpty: make(chan struct{}, 1), stop: make(chan struct{}), drained: make(chan struct{})}
 }
 
-// enqueue queues f, or counts f as lost.
-func (a *auditor) enqueue(f *FetchRecord) {
+// enqueueOrDrop queues f, or counts f as lost.
+func (a *auditor) enqueueOrDrop(f *FetchRecord) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closed || len(a.queue) >= a.size {
@@ -70,7 +70,7 @@ func (a *auditor) processQueue() {
 		last := a.closed
 		a.mu.Unlock()
 		for i := range batch {
-			a.invokeCallback(batch[i])
+			a.callAuditRecoveringPanic(batch[i])
 		}
 		clear(batch) // so that their texts can be freed
 		if last {
@@ -79,8 +79,8 @@ func (a *auditor) processQueue() {
 	}
 }
 
-// invokeCallback calls the audit function for one fetch. A panic of the audit function is logged and does not end the server.
-func (a *auditor) invokeCallback(f FetchRecord) {
+// callAuditRecoveringPanic calls the audit function for one fetch. A panic of the audit function is logged and does not end the server.
+func (a *auditor) callAuditRecoveringPanic(f FetchRecord) {
 	defer func() {
 		if v := recover(); v != nil {
 			a.lost.Add(1)
@@ -90,8 +90,8 @@ func (a *auditor) invokeCallback(f FetchRecord) {
 	a.callback(f)
 }
 
-// close waits until the audit function was called for all queued fetches.
-func (a *auditor) close(ctx context.Context) error {
+// drainAndClose waits until the audit function was called for all queued fetches.
+func (a *auditor) drainAndClose(ctx context.Context) error {
 	a.mu.Lock()
 	if !a.closed {
 		a.closed = true

@@ -10,13 +10,13 @@ import (
 	"github.com/ncnkit/lifecycle/bootsrv/internal/nodekey"
 )
 
-// authorizeClient returns the client's address: the peer's, or behind trusted proxies the one in X-Forwarded-For. Each proxy appends
-// the address of its peer, so authorizeClient reads the header from the right. The first address that is not a trusted proxy is the
+// resolveAllowedClientAddr returns the client's address: the peer's, or behind trusted proxies the one in X-Forwarded-For. Each proxy appends
+// the address of its peer, so resolveAllowedClientAddr reads the header from the right. The first address that is not a trusted proxy is the
 // client. Addresses further left are ignored, because the client can forge them. Errors: Invalid for a malformed header of a
 // trusted proxy, Denied for a client outside Config.Allow.
-func (s *Server) authorizeClient(r *http.Request) (netip.Addr, error) {
+func (s *Server) resolveAllowedClientAddr(r *http.Request) (netip.Addr, error) {
 	client := peerAddr(r)
-	if len(s.cfg.Proxies) > 0 && containsAddr(s.cfg.Proxies, client) {
+	if len(s.cfg.Proxies) > 0 && anyPrefixContains(s.cfg.Proxies, client) {
 		forwarded := r.Header["X-Forwarded-For"]
 		for i := len(forwarded) - 1; i >= 0; i-- {
 			far, proxy, err := s.parseForwardedFor(forwarded[i])
@@ -29,14 +29,14 @@ func (s *Server) authorizeClient(r *http.Request) (netip.Addr, error) {
 			}
 		}
 	}
-	if s.isForbidden(client) {
+	if s.isOutsideAllowedNetworks(client) {
 		return client, lifecycle.Denied.Errorf("%s is not allowed to use this server: add its network to the allowed networks", formatClientAddr(client))
 	}
 	return client, nil
 }
 
-func (s *Server) isForbidden(client netip.Addr) bool {
-	return len(s.cfg.Allow) > 0 && !containsAddr(s.cfg.Allow, client)
+func (s *Server) isOutsideAllowedNetworks(client netip.Addr) bool {
+	return len(s.cfg.Allow) > 0 && !anyPrefixContains(s.cfg.Allow, client)
 }
 
 // parseForwardedFor reads one header line from the right, up to the first address that is not a trusted proxy.
@@ -51,7 +51,7 @@ func (s *Server) parseForwardedFor(line string) (client netip.Addr, proxy bool, 
 		if !ok {
 			return netip.Addr{}, false, lifecycle.Invalid.Errorf("a trusted proxy sent an X-Forwarded-For header that is not a list of IP addresses: correct the proxy")
 		}
-		if !containsAddr(s.cfg.Proxies, client) {
+		if !anyPrefixContains(s.cfg.Proxies, client) {
 			return client, false, nil
 		}
 		if !more {
@@ -88,7 +88,7 @@ func parseRemoteAddr(remote string) netip.Addr {
 	return peer.Addr().Unmap().WithZone("")
 }
 
-func containsAddr(nets []netip.Prefix, addr netip.Addr) bool {
+func anyPrefixContains(nets []netip.Prefix, addr netip.Addr) bool {
 	for _, n := range nets {
 		if n.Contains(addr) {
 			return true
@@ -113,7 +113,7 @@ func (s *Server) resolveBaseURL(r *request) (string, error) {
 	if !isPlainHost(r.Host) {
 		return "", lifecycle.Invalid.Errorf("the Host header must be a plain name or address with or without a port")
 	}
-	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" && containsAddr(s.cfg.Proxies, peerAddr(r.Request)) {
+	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" && anyPrefixContains(s.cfg.Proxies, peerAddr(r.Request)) {
 		return "https://" + r.Host, nil
 	}
 	return "http://" + r.Host, nil
@@ -139,16 +139,16 @@ func bootToken(r *request) string {
 	return r.URL.Query().Get("token")
 }
 
-// identifyNode returns the requesting node; see [clientIdentity.identifyNode].
+// identifyNode returns the requesting node; see [nodeIdentifier.identifyNode].
 func (s *Server) identifyNode(ctx context.Context, r *request) (*Node, error) {
 	if s.cfg.Nodes == nil {
 		return nil, lifecycle.NotFound.Errorf("this server has no list of nodes")
 	}
-	return clientIdentity{nodes: s.cfg.Nodes, trustHeaders: s.cfg.TrustHeaders}.identifyNode(ctx, r.from, r.Header)
+	return nodeIdentifier{nodes: s.cfg.Nodes, trustHeaders: s.cfg.TrustHeaders}.identifyNode(ctx, r.from, r.Header)
 }
 
-// clientIdentity identifies the requesting node.
-type clientIdentity struct {
+// nodeIdentifier identifies the requesting node.
+type nodeIdentifier struct {
 	nodes        Nodes
 	trustHeaders bool
 }
@@ -162,9 +162,9 @@ type clientIdentity struct {
 //
 // Headers that are malformed or name an unknown node are ignored, because some machines send "Not Specified". Unavailable means
 // that the list of nodes is not loaded yet.
-func (e clientIdentity) identifyNode(ctx context.Context, from netip.Addr, h http.Header) (*Node, error) {
+func (e nodeIdentifier) identifyNode(ctx context.Context, from netip.Addr, h http.Header) (*Node, error) {
 	addr := nodekey.NormalizeAddr(from).String()
-	byAddr, err := e.findOptional(ctx, ByAddr, addr)
+	byAddr, err := e.findNodeOrNil(ctx, ByAddr, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -182,8 +182,8 @@ func (e clientIdentity) identifyNode(ctx context.Context, from netip.Addr, h htt
 	return nil, lifecycle.NotFound.Errorf("no node has the address %s: add it to the list of nodes", addr)
 }
 
-// findOptional calls Find, and returns nil without an error for NotFound.
-func (e clientIdentity) findOptional(ctx context.Context, kind KeyKind, key string) (*Node, error) {
+// findNodeOrNil calls Find, and returns nil without an error for NotFound.
+func (e nodeIdentifier) findNodeOrNil(ctx context.Context, kind KeyKind, key string) (*Node, error) {
 	n, err := e.nodes.Find(ctx, kind, key)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil, nil // an unknown key is not an error here
@@ -193,10 +193,10 @@ func (e clientIdentity) findOptional(ctx context.Context, kind KeyKind, key stri
 
 // nodeFromHeaders returns the node that the headers name, or nil. Headers that name different nodes are a Denied error, and so is a
 // header that names another node than byAddr.
-func (e clientIdentity) nodeFromHeaders(ctx context.Context, h http.Header, byAddr *Node) (*Node, error) {
+func (e nodeIdentifier) nodeFromHeaders(ctx context.Context, h http.Header, byAddr *Node) (*Node, error) {
 	var named *Node
 	err := forEachIdentityHeader(h, func(header string, kind KeyKind, key string) error {
-		n, err := e.findOptional(ctx, kind, key)
+		n, err := e.findNodeOrNil(ctx, kind, key)
 		switch {
 		case n == nil || err != nil:
 			return err

@@ -295,7 +295,7 @@ func requestOverTLS(t *testing.T, l *liveServer, e endpointCase) rawResponse {
 	defer conn.Close()
 	_, err = io.WriteString(conn, formatRawRequest(e.method, e.target, e.send, e.header...))
 	require.NoError(t, err)
-	return readResponse(t, conn, e.method == "HEAD")
+	return readLimitedResponseBody(t, conn, e.method == "HEAD")
 }
 
 // requestWithCurl runs curl as an installer would.
@@ -322,7 +322,7 @@ func requestWithCurl(t *testing.T, curl, ca, base string, e endpointCase) rawRes
 	if strings.HasPrefix(string(out), "HTTP/2") {
 		out = append([]byte("HTTP/1.1"), out[len("HTTP/2"):]...)
 	}
-	return readResponse(t, bytes.NewReader(out), e.method == "HEAD")
+	return readLimitedResponseBody(t, bytes.NewReader(out), e.method == "HEAD")
 }
 
 // TestConformanceUnconfiguredEndpoints checks that endpoints that are not configured answer 404.

@@ -15,7 +15,7 @@ import (
 
 // connTracker limits the open connections, in all and per client. connTracker is safe for concurrent use.
 type connTracker struct {
-	limit *ratelimit.Limiter
+	limit *ratelimit.ConcurrencyLimiter
 	owner sync.Map // net.Conn -> netip.Addr, the client for which the connection is counted
 
 	mu         sync.Mutex
@@ -33,8 +33,8 @@ func (s *Server) HTTPServer(addr string) *http.Server {
 		ReadTimeout:       s.cfg.Limits.WriteTimeout, // for the bodies of requests that net/http answers without the handler
 		IdleTimeout:       30 * time.Second,
 		MaxHeaderBytes:    8 << 10,
-		ConnContext:       s.connContext,
-		ConnState:         s.connState,
+		ConnContext:       s.countOrRefuseConn,
+		ConnState:         s.releaseClosedConn,
 	}
 }
 
@@ -65,14 +65,14 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
 // refusedKey marks the context of a connection above the limits.
 type refusedKey struct{}
 
-// connContext counts a new connection, and closes it above the limits. Connections of trusted proxies and over sockets that are
+// countOrRefuseConn counts a new connection, and closes it above the limits. Connections of trusted proxies and over sockets that are
 // not IP are not counted, because they carry many clients.
 //
-// The server accepts no other connection before connContext returns, and Close takes as long as Accept. Therefore Close runs in
+// The server accepts no other connection before countOrRefuseConn returns, and Close takes as long as Accept. Therefore Close runs in
 // a goroutine, and ServeHTTP refuses a request that the server has read in the meantime.
-func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
+func (s *Server) countOrRefuseConn(ctx context.Context, c net.Conn) context.Context {
 	from := parseRemoteAddr(c.RemoteAddr().String())
-	if !from.IsValid() || containsAddr(s.cfg.Proxies, from) {
+	if !from.IsValid() || anyPrefixContains(s.cfg.Proxies, from) {
 		return ctx
 	}
 	owner := s.rateLimitKey(ctx, from)
@@ -85,8 +85,8 @@ func (s *Server) connContext(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// connState stops counting a connection that is closed.
-func (s *Server) connState(c net.Conn, state http.ConnState) {
+// releaseClosedConn stops counting a connection that is closed.
+func (s *Server) releaseClosedConn(c net.Conn, state http.ConnState) {
 	if state != http.StateClosed && state != http.StateHijacked {
 		return
 	}
@@ -113,7 +113,7 @@ func (s *Server) logRefusedConn(from netip.Addr) {
 // of a /64 network, so such a network counts as one client. A known node counts separately, because all nodes of a cluster may
 // share a /64 network. All clients outside Config.Allow count as one.
 func (s *Server) rateLimitKey(ctx context.Context, from netip.Addr) netip.Addr {
-	if s.isForbidden(from) {
+	if s.isOutsideAllowedNetworks(from) {
 		return netip.IPv4Unspecified()
 	}
 	if !from.Is6() || from.Is4In6() {
@@ -124,5 +124,5 @@ func (s *Server) rateLimitKey(ctx context.Context, from netip.Addr) netip.Addr {
 			return from
 		}
 	}
-	return ratelimit.ClientNetwork(from)
+	return ratelimit.MaskIPv6To64(from)
 }

@@ -67,7 +67,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 		require.True(t, kept, "one client keeps the others out")
 		_, err := io.WriteString(conn, "\r\n")
 		require.NoError(t, err)
-		require.Equal(t, 200, readResponse(t, conn, false).status)
+		require.Equal(t, 200, readLimitedResponseBody(t, conn, false).status)
 		require.Equal(t, 8, open("[2001:db8::1]:1", 4)+open("[2001:db8::2]:1", 10), "one network of IPv6 is one client")
 		require.Equal(t, 3, open("10.0.0.67:1", 9), "in all")
 		require.Equal(t, 50, open("192.0.2.1:1", 50))

@@ -24,10 +24,10 @@ func (s *Server) handleDownload(ctx context.Context, r *request) (*reply, error)
 	}
 	name, file, err := s.openPackage(ctx, typ, arch, r.name)
 	if err != nil {
-		return nil, asUnavailable(err)
+		return nil, asUnavailableUnlessNotFound(err)
 	}
 	rep := &reply{contentType: packages.ContentType(name), file: file, note: "as " + name}
-	if strings.IndexFunc(name, func(c rune) bool { return !render.IsTokenRune(c) || c == '/' }) < 0 {
+	if strings.IndexFunc(name, func(c rune) bool { return !render.IsSafeUnescapedRune(c) || c == '/' }) < 0 {
 		rep.header = append(rep.header, [2]string{"Content-Disposition", `attachment; filename="` + name + `"`})
 	}
 	return rep, nil
@@ -39,18 +39,18 @@ func (s *Server) openPackage(ctx context.Context, typ, arch, name string) (strin
 	if s.cfg.Content == nil {
 		return "", nil, packageNotFoundError(typ, arch, name)
 	}
-	file, err := s.openStableFile(ctx, packageDir(typ)+name)
+	file, err := s.openFileOnceSettled(ctx, packageDir(typ)+name)
 	if err == nil || !errors.Is(err, lifecycle.NotFound) {
 		return name, file, err
 	}
-	found, err := s.findPackage(ctx, typ, arch, name)
+	found, err := s.findPackageFileName(ctx, typ, arch, name)
 	if errors.Is(err, lifecycle.NotFound) && typ == packages.Tar {
-		found, err = s.convertToTar(ctx, arch, name)
+		found, err = s.convertRPMToTar(ctx, arch, name)
 	}
 	if err != nil {
 		return "", nil, err
 	}
-	file, err = s.openStableFile(ctx, packageDir(typ)+found)
+	file, err = s.openFileOnceSettled(ctx, packageDir(typ)+found)
 	return found, file, err
 }
 
@@ -60,13 +60,13 @@ func packageNotFoundError(typ, arch, name string) error {
 	return lifecycle.NotFound.Errorf("there is no %s package %s for %s: put it into clientpkgs/%s", typ, name, arch, typ)
 }
 
-// findPackage returns the file name of a package in the listing of its directory.
-func (s *Server) findPackage(ctx context.Context, typ, arch, name string) (string, error) {
-	names, err := s.listCached(ctx, "clientpkgs/"+typ)
+// findPackageFileName returns the file name of a package in the listing of its directory.
+func (s *Server) findPackageFileName(ctx context.Context, typ, arch, name string) (string, error) {
+	names, err := s.listDirCached(ctx, "clientpkgs/"+typ)
 	if err != nil {
 		return "", err
 	}
-	if found := packages.Select(names, typ, arch, name); found != "" {
+	if found := packages.SelectBestFile(names, typ, arch, name); found != "" {
 		return found, nil
 	}
 	return "", packageNotFoundError(typ, arch, name)
@@ -81,8 +81,8 @@ type cachedListing struct {
 	at    time.Time
 }
 
-// listCached returns a listing that is at most a second old. Concurrent calls share one request to the Content.
-func (s *Server) listCached(ctx context.Context, dir string) ([]string, error) {
+// listDirCached returns a listing that is at most a second old. Concurrent calls share one request to the Content.
+func (s *Server) listDirCached(ctx context.Context, dir string) ([]string, error) {
 	key := cacheKey{kind: listingKind, name: dir}
 	if have, _ := s.cache.Get(key).(*cachedListing); have != nil && time.Since(have.at) < listingTTL {
 		return have.names, nil
@@ -102,8 +102,8 @@ func (s *Server) listCached(ctx context.Context, dir string) ([]string, error) {
 	return names, err
 }
 
-// convertToTar converts the rpm for name, and returns the name of the new tar. The tar is stored, so each rpm is converted once.
-func (s *Server) convertToTar(ctx context.Context, arch, name string) (string, error) {
+// convertRPMToTar converts the rpm for name, and returns the name of the new tar. The tar is stored, so each rpm is converted once.
+func (s *Server) convertRPMToTar(ctx context.Context, arch, name string) (string, error) {
 	if !s.canConvertRPM() {
 		return "", lifecycle.NotFound.Errorf("there is no tar package %s for %s, and this server converts no rpms: "+
 			"put it into clientpkgs/tar, or enable the conversion", name, arch)
@@ -112,13 +112,13 @@ func (s *Server) convertToTar(ctx context.Context, arch, name string) (string, e
 	for _, ending := range []string{".tar.gz", ".tgz", ".tar"} {
 		name = strings.TrimSuffix(name, ending)
 	}
-	rpm, err := s.findPackage(ctx, packages.RPM, arch, strings.TrimSuffix(name, ".rpm"))
+	rpm, err := s.findPackageFileName(ctx, packages.RPM, arch, strings.TrimSuffix(name, ".rpm"))
 	if err != nil {
 		return "", err
 	}
 	tar := strings.TrimSuffix(rpm, ".rpm") + ".tar.gz"
 	return tar, s.conversions.ConvertOnce(ctx, tar, func(ctx context.Context) error {
-		in, err := s.openStableFile(ctx, packageDir(packages.RPM)+rpm)
+		in, err := s.openFileOnceSettled(ctx, packageDir(packages.RPM)+rpm)
 		if err != nil {
 			return err
 		}

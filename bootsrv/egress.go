@@ -32,13 +32,13 @@ type Egress struct {
 
 const dialTimeout = 10 * time.Second
 
-// Check returns nil if Hosts allows a host. Errors: Denied when Hosts does not have the host; Invalid when host, or an entry of
+// CheckHostAllowed returns nil if Hosts allows a host. Errors: Denied when Hosts does not have the host; Invalid when host, or an entry of
 // Hosts, is not a host name or address. Addresses in octal, in hexadecimal or as a single number are Invalid.
-func (e Egress) Check(host string) error {
-	return lifecycle.WrapOp(e.checkHost(host), "bootsrv.Egress.Check")
+func (e Egress) CheckHostAllowed(host string) error {
+	return lifecycle.WrapOp(e.checkHostInAllowlist(host), "bootsrv.Egress.CheckHostAllowed")
 }
 
-func (e Egress) checkHost(host string) error {
+func (e Egress) checkHostInAllowlist(host string) error {
 	name, ok := canonicalHost(host)
 	if !ok {
 		return lifecycle.Invalid.Errorf("%.100q is not a host name or an IP address in standard notation", host)
@@ -91,7 +91,7 @@ func (e Egress) dialAllowed(ctx context.Context, network, address string) (net.C
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("%.100q is not host:port", address)
 	}
-	if err := e.checkHost(host); err != nil {
+	if err := e.checkHostInAllowlist(host); err != nil {
 		return nil, err
 	}
 	d := net.Dialer{Timeout: dialTimeout, Resolver: e.Resolver, Control: func(_, address string, _ syscall.RawConn) error {
@@ -99,7 +99,7 @@ func (e Egress) dialAllowed(ctx context.Context, network, address string) (net.C
 		if err != nil {
 			return lifecycle.Denied.Errorf("%.100q is not an IP address", address)
 		}
-		return e.checkAddr(to.Addr())
+		return e.checkAddrAllowed(to.Addr())
 	}}
 	conn, err := d.DialContext(ctx, network, address)
 	if err != nil {
@@ -126,14 +126,14 @@ func classifyNetworkError(ctx context.Context, err error) error {
 	return lifecycle.Unavailable.Errorf("%w; check the host and the network", err)
 }
 
-// checkAddr returns a Denied error unless connections to the address are allowed.
-func (e Egress) checkAddr(to netip.Addr) error {
+// checkAddrAllowed returns a Denied error unless connections to the address are allowed.
+func (e Egress) checkAddrAllowed(to netip.Addr) error {
 	a := to.Unmap().WithZone("")
 	if a.IsUnspecified() || a.IsMulticast() || a.IsLinkLocalUnicast() || a == limitedBroadcast {
 		return lifecycle.Denied.Errorf("connections to %s are always denied: the address is unspecified, multicast, broadcast or link-local", to)
 	}
 	if inner, ok := embeddedIPv4(a); ok {
-		return e.checkAddr(inner)
+		return e.checkAddrAllowed(inner)
 	}
 	contains := func(p netip.Prefix) bool { return p.Contains(a) }
 	if slices.ContainsFunc(e.Private, contains) || isGlobalUnicast(a) && !slices.ContainsFunc(specialPurpose, contains) {

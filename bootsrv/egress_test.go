@@ -33,11 +33,11 @@ func TestEgressHosts(t *testing.T) {
 		"-a.example.com": lifecycle.Invalid, "a\x00.example.com": lifecycle.Invalid, "a/.example.com": lifecycle.Invalid,
 		"user@a.example.com": lifecycle.Invalid, "a.example.com:443": lifecycle.Invalid, "ⅼocalhost": lifecycle.Invalid,
 	} {
-		require.Equal(t, want, lifecycle.KindOf(e.Check(host)), "%q: %v", host, e.Check(host))
+		require.Equal(t, want, lifecycle.KindOf(e.CheckHostAllowed(host)), "%q: %v", host, e.CheckHostAllowed(host))
 	}
-	require.ErrorIs(t, bootsrv.Egress{}.Check("configs.test"), lifecycle.Denied, "an empty list allows nothing")
+	require.ErrorIs(t, bootsrv.Egress{}.CheckHostAllowed("configs.test"), lifecycle.Denied, "an empty list allows nothing")
 	for _, entry := range []string{"", "*", "*.example.com", "https://configs.test", "configs.test:443", "1234", "."} {
-		require.ErrorIs(t, bootsrv.Egress{Hosts: []string{entry}}.Check("configs.test"), lifecycle.Invalid, entry)
+		require.ErrorIs(t, bootsrv.Egress{Hosts: []string{entry}}.CheckHostAllowed("configs.test"), lifecycle.Invalid, entry)
 	}
 }
 
@@ -192,7 +192,7 @@ func FuzzEgressCheck(f *testing.F) {
 	}
 	e := bootsrv.Egress{Hosts: []string{".example.com", "configs.test"}}
 	f.Fuzz(func(t *testing.T, host string) {
-		if e.Check(host) != nil {
+		if e.CheckHostAllowed(host) != nil {
 			return
 		}
 		for _, c := range []byte(host) {

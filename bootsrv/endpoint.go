@@ -46,9 +46,9 @@ func notConfiguredError(what string) error {
 	return lifecycle.NotFound.Errorf("this server is not configured to serve %s", what)
 }
 
-// checkGate calls Config.Gate, if there is one. For an unknown node (NotFound), the gate gets nil. checkGate returns any other nodeErr
+// admitThroughGate calls Config.Gate, if there is one. For an unknown node (NotFound), the gate gets nil. admitThroughGate returns any other nodeErr
 // without calling the gate.
-func (s *Server) checkGate(ctx context.Context, r *request, node *Node, nodeErr error) (note string, err error) {
+func (s *Server) admitThroughGate(ctx context.Context, r *request, node *Node, nodeErr error) (note string, err error) {
 	if s.cfg.Gate == nil {
 		return "", nil
 	}
@@ -62,30 +62,30 @@ func (s *Server) checkGate(ctx context.Context, r *request, node *Node, nodeErr 
 // not depend on the node.
 func (s *Server) identifyAndAdmit(ctx context.Context, r *request) (*Node, error) {
 	node, nodeErr := s.identifyNode(ctx, r)
-	if _, err := s.checkGate(ctx, r, node, nodeErr); err != nil {
+	if _, err := s.admitThroughGate(ctx, r, node, nodeErr); err != nil {
 		return nil, err
 	}
 	return node, nodeErr
 }
 
-// buildTextReply answers with a file, or with its template rendered for node. If the template needs a node and nodeErr is not nil, buildTextReply
+// buildFileOrTemplateReply answers with a file, or with its template rendered for node. If the template needs a node and nodeErr is not nil, buildFileOrTemplateReply
 // returns nodeErr.
-func (s *Server) buildTextReply(ctx context.Context, r *request, name string, node *Node, nodeErr error) (*reply, error) {
+func (s *Server) buildFileOrTemplateReply(ctx context.Context, r *request, name string, node *Node, nodeErr error) (*reply, error) {
 	p := &reply{contentType: textContentType}
 	if node != nil {
 		p.node = node.Name
 	}
-	f, open, err := s.getFile(ctx, name)
+	f, open, err := s.getCachedOrOpenFile(ctx, name)
 	switch {
 	case err != nil:
-		return nil, asUnavailable(err)
+		return nil, asUnavailableUnlessNotFound(err)
 	case open != nil:
 		p.file = open
 		return p, nil
 	case f.tmpl != nil && f.tmpl.PerNode && nodeErr != nil:
 		return nil, nodeErr
 	}
-	if p.body, err = s.renderFile(ctx, r, f, node); err != nil {
+	if p.body, err = s.renderIfTemplate(ctx, r, f, node); err != nil {
 		return nil, err
 	}
 	return p, nil

@@ -190,8 +190,8 @@ func ExampleNewURLSource() {
 
 func ExampleEgress() {
 	e := bootsrv.Egress{Hosts: []string{".mirror.example.com"}}
-	fmt.Println(e.Check("a.mirror.example.com"))
-	fmt.Println(errors.Is(e.Check("mirror.example.com.evil.test"), lifecycle.Denied))
+	fmt.Println(e.CheckHostAllowed("a.mirror.example.com"))
+	fmt.Println(errors.Is(e.CheckHostAllowed("mirror.example.com.evil.test"), lifecycle.Denied))
 	// Output:
 	// <nil>
 	// true

@@ -42,7 +42,7 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 	if cfg.Nodes == nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, node, "Config.Nodes is nil: set it")
 	}
-	s := newOfflineServer(cfg)
+	s := newUnrestrictedSilentServer(cfg)
 	if s.err != nil {
 		return nil, lifecycle.Wrap(s.err, op, node)
 	}
@@ -81,7 +81,7 @@ func Explain(ctx context.Context, cfg Config, node string) (*Explanation, error)
 func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Served {
 	out := Served{Path: path, Status: http.StatusOK}
 	refused := func(err error) Served {
-		out.Status, out.Note = httpStatusOf(err), errorCause(err)
+		out.Status, out.Note = httpStatusOf(err), errorCauseText(err)
 		return out
 	}
 	hr, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://localhost"+path, nil)
@@ -97,7 +97,7 @@ func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Serve
 	if err != nil {
 		return refused(err)
 	}
-	out.Source = s.sourceLocation(ctx, r, n)
+	out.Source = s.sourceFileOrURL(ctx, r, n)
 	p, err := handle(s, ctx, r)
 	if err != nil {
 		return refused(err)
@@ -112,8 +112,8 @@ func (s *Server) explainRequest(ctx context.Context, n *Node, path string) Serve
 	return out
 }
 
-// sourceLocation returns the file or URL of an answer.
-func (s *Server) sourceLocation(ctx context.Context, r *request, n *Node) string {
+// sourceFileOrURL returns the file or URL of an answer.
+func (s *Server) sourceFileOrURL(ctx context.Context, r *request, n *Node) string {
 	name := ""
 	switch r.endpoint {
 	case ZTP:

@@ -63,20 +63,20 @@ func BreakDisk(w io.Writer) error {
 // Internals that the tests of the endpoints need.
 var (
 	RedactRepoConfig  = redactRepoConfig
-	ParsePassword     = parsePassword
-	RememberedGuesses = func(s *Server) int { return s.guesses.TrackedClients() }
+	ParsePassword     = parsePasswordJSON
+	RememberedGuesses = func(s *Server) int { return s.guesses.TrackedClientCount() }
 )
 
 // IdentifyNode returns the node that a request comes from.
 func IdentifyNode(ctx context.Context, nodes Nodes, trustHeaders bool, from netip.Addr, h http.Header) (*Node, error) {
-	return clientIdentity{nodes: nodes, trustHeaders: trustHeaders}.identifyNode(ctx, from, h)
+	return nodeIdentifier{nodes: nodes, trustHeaders: trustHeaders}.identifyNode(ctx, from, h)
 }
 
 // NewRemoteGetter returns the get method of a new cache of remote configs, with the file's name and data as separate results.
 func NewRemoteGetter(sources map[string]Source, l Limits) func(ctx context.Context, url string) (name string, data []byte, note string, err error) {
 	c := newRemoteCache(sources, l.withDefaults(), func(*cachedFile) error { return nil }, slog.New(slog.DiscardHandler))
 	return func(ctx context.Context, url string) (string, []byte, string, error) {
-		f, note, err := c.get(ctx, url)
+		f, note, err := c.getOrFetch(ctx, url)
 		if err != nil {
 			return "", nil, note, err
 		}
@@ -88,4 +88,4 @@ func NewRemoteGetter(sources map[string]Source, l Limits) func(ctx context.Conte
 const MaxRemoteFetches = maxRemoteFetches
 
 // CheckEgressAddr returns an error unless e allows connections to a.
-func CheckEgressAddr(e Egress, a netip.Addr) error { return e.checkAddr(a) }
+func CheckEgressAddr(e Egress, a netip.Addr) error { return e.checkAddrAllowed(a) }

@@ -53,17 +53,17 @@ type cachedFile struct {
 	checked atomic.Int64     // for local files: time of the last check, since Server.startedAt
 }
 
-// getFile returns the cached file of that name, or else its template. For a raw file of more than 1 MiB, getFile returns an
+// getCachedOrOpenFile returns the cached file of that name, or else its template. For a raw file of more than 1 MiB, getCachedOrOpenFile returns an
 // open File instead, which the caller must close. While the Content fails, the cached file stays in use, so that nodes can
 // boot.
 //
 // Errors: NotFound; Precondition for a malformed template; and those of the Content.
-func (s *Server) getFile(ctx context.Context, name string) (*cachedFile, *File, error) {
+func (s *Server) getCachedOrOpenFile(ctx context.Context, name string) (*cachedFile, *File, error) {
 	f, err := s.getCachedFile(ctx, name, maxCachedFileBytes)
 	if f != nil || err != nil {
 		return f, nil, err
 	}
-	open, err := s.openStableFile(ctx, name) // too large for the cache
+	open, err := s.openFileOnceSettled(ctx, name) // too large for the cache
 	return nil, open, err
 }
 
@@ -124,7 +124,7 @@ func (s *Server) loadFileOrStale(ctx context.Context, key *cacheKey, have *cache
 // readAndCacheFile reads and caches the file under key. readAndCacheFile returns have if the file has not changed, or if it has changed within the last
 // second, because the new file may still be incomplete.
 func (s *Server) readAndCacheFile(ctx context.Context, key *cacheKey, have *cachedFile, most int64) (*cachedFile, error) {
-	openFile := s.openStableFile
+	openFile := s.openFileOnceSettled
 	if have != nil {
 		openFile = s.cfg.Content.Open
 	}
@@ -134,7 +134,7 @@ func (s *Server) readAndCacheFile(ctx context.Context, key *cacheKey, have *cach
 	}
 	defer open.Body.Close()
 	same := have != nil && have.version == open.Version && isTemplate == (have.tmpl != nil)
-	if same || have != nil && timeUntilStable(open) > 0 {
+	if same || have != nil && timeUntilFileSettles(open) > 0 {
 		return have, nil
 	}
 	if open.Size > most {
@@ -149,7 +149,7 @@ func (s *Server) readAndCacheFile(ctx context.Context, key *cacheKey, have *cach
 	}
 	f := &cachedFile{key: key.name, name: key.name, version: open.Version}
 	f.checked.Store(int64(time.Since(s.startedAt)))
-	if err := f.setContent(data, isTemplate); err != nil {
+	if err := f.setRawOrParseTemplate(data, isTemplate); err != nil {
 		return nil, err
 	}
 	s.cache.Put(*key, f, f.size)
@@ -169,15 +169,15 @@ func openFileOrTemplate(ctx context.Context, openFile func(context.Context, stri
 	return open, true, err2
 }
 
-// openStableFile opens a stored file. If the file has changed within the last second, openStableFile waits until the change is a second old,
+// openFileOnceSettled opens a stored file. If the file has changed within the last second, openFileOnceSettled waits until the change is a second old,
 // because the file may still be incomplete. Errors: those of the Content, and Unavailable if the file changes again in the
 // meantime.
-func (s *Server) openStableFile(ctx context.Context, name string) (*File, error) {
+func (s *Server) openFileOnceSettled(ctx context.Context, name string) (*File, error) {
 	f, err := s.cfg.Content.Open(ctx, name)
-	if err != nil || timeUntilStable(f) <= 0 {
+	if err != nil || timeUntilFileSettles(f) <= 0 {
 		return f, err
 	}
-	timer := time.NewTimer(timeUntilStable(f))
+	timer := time.NewTimer(timeUntilFileSettles(f))
 	defer timer.Stop()
 	_ = f.Body.Close()
 	select {
@@ -193,16 +193,16 @@ func (s *Server) openStableFile(ctx context.Context, name string) (*File, error)
 	return again, err
 }
 
-// timeUntilStable returns the time until the file's last change is a second old. A file with a time far in the future counts as old,
+// timeUntilFileSettles returns the time until the file's last change is a second old. A file with a time far in the future counts as old,
 // because the clocks differ.
-func timeUntilStable(f *File) time.Duration {
+func timeUntilFileSettles(f *File) time.Duration {
 	if age := time.Since(f.Modified); age.Abs() < minFileAge {
 		return minFileAge - age
 	}
 	return 0
 }
 
-func (f *cachedFile) setContent(data []byte, isTemplate bool) (err error) {
+func (f *cachedFile) setRawOrParseTemplate(data []byte, isTemplate bool) (err error) {
 	f.size = int64(len(data))
 	if isTemplate {
 		f.tmpl, err = render.Parse(f.name, data)

@@ -39,7 +39,7 @@ func ResolveGroups(nodes []Node, groups []Group) ([]Node, error) {
 		}
 	}
 	for _, g := range groups { // also groups without nodes, to report mistakes early
-		if _, err := f.resolveGroup(g.Name, nil); err != nil {
+		if _, err := f.resolveGroupAttributes(g.Name, nil); err != nil {
 			return nil, lifecycle.WrapOp(err, op)
 		}
 	}
@@ -48,10 +48,10 @@ func ResolveGroups(nodes []Node, groups []Group) ([]Node, error) {
 		n := &merged[i]
 		err := checkAttributes(n.Attributes)
 		if err == nil {
-			n.Attributes, err = f.resolveNode(n)
+			n.Attributes, err = f.resolveNodeAttributes(n)
 		}
 		if err != nil {
-			return nil, lifecycle.Wrap(err, op, hostForError(n.Name))
+			return nil, lifecycle.Wrap(err, op, validHostNameOrEmpty(n.Name))
 		}
 	}
 	return merged, nil
@@ -97,8 +97,8 @@ func isValidGroupName(s string) bool {
 	return true
 }
 
-// resolveGroup returns a group with its inherited attributes. line has the groups that led here, the first descendant first.
-func (f *groupResolver) resolveGroup(name string, line []string) (resolvedGroup, error) {
+// resolveGroupAttributes returns a group with its inherited attributes. line has the groups that led here, the first descendant first.
+func (f *groupResolver) resolveGroupAttributes(name string, line []string) (resolvedGroup, error) {
 	if done, ok := f.resolved[name]; ok {
 		return done, nil
 	}
@@ -116,7 +116,7 @@ func (f *groupResolver) resolveGroup(name string, line []string) (resolvedGroup,
 	layers := make([]map[string]string, 0, len(g.Groups)+1)
 	depth := 0
 	for _, parent := range g.Groups {
-		above, err := f.resolveGroup(parent, line)
+		above, err := f.resolveGroupAttributes(parent, line)
 		if err != nil {
 			return resolvedGroup{}, err
 		}
@@ -138,8 +138,8 @@ func groupDepthError(name string) error {
 	return lifecycle.Invalid.Errorf("more than %d groups form an inheritance chain from %s: shorten the chain", maxGroupDepth, name)
 }
 
-// resolveNode returns the attributes of a node, including inherited ones. Call resolveNode after resolveGroup was called for all groups.
-func (f *groupResolver) resolveNode(n *Node) (map[string]string, error) {
+// resolveNodeAttributes returns the attributes of a node, including inherited ones. Call resolveNode after resolveGroupAttributes was called for all groups.
+func (f *groupResolver) resolveNodeAttributes(n *Node) (map[string]string, error) {
 	if len(n.Groups) == 0 {
 		return n.Attributes, nil
 	}

@@ -254,10 +254,10 @@ func (l *liveServer) sendRaw(tb testing.TB, request string) rawResponse {
 	defer conn.Close()
 	require.NoError(tb, conn.SetDeadline(time.Now().Add(time.Minute)))
 	_, _ = io.WriteString(conn, request) // what is refused early may not be read to its end
-	return readResponse(tb, conn, strings.HasPrefix(request, "HEAD "))
+	return readLimitedResponseBody(tb, conn, strings.HasPrefix(request, "HEAD "))
 }
 
-func readResponse(tb testing.TB, conn io.Reader, head bool) rawResponse {
+func readLimitedResponseBody(tb testing.TB, conn io.Reader, head bool) rawResponse {
 	tb.Helper()
 	method := http.MethodGet
 	if head {

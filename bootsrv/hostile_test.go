@@ -149,7 +149,7 @@ func (k *keepAliveClient) get(tb testing.TB, target string) rawResponse {
 	require.NoError(tb, k.conn.SetDeadline(time.Now().Add(time.Minute)))
 	_, err := fmt.Fprintf(k.conn, "GET %s HTTP/1.1\r\nHost: head1\r\n\r\n", target)
 	require.NoError(tb, err)
-	a := readResponse(tb, k.conn, false)
+	a := readLimitedResponseBody(tb, k.conn, false)
 	if a.last {
 		k.close()
 	}
@@ -459,7 +459,7 @@ func TestHostileSlowBody(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 200, l.get(t, "/kickstart/ks.cfg").status)
 	require.NoError(t, conn.SetDeadline(time.Now().Add(30*time.Second)))
-	a := readResponse(t, conn, false)
+	a := readLimitedResponseBody(t, conn, false)
 	require.GreaterOrEqual(t, a.status, 400)
 	require.NotContains(t, a.body, `"success":true`)
 }
@@ -477,7 +477,7 @@ func TestHostileUnsentBody(t *testing.T) {
 			require.NoError(t, conn.SetDeadline(time.Now().Add(20*time.Second)))
 			_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: h\r\nContent-Length: 100\r\n\r\n{", target)
 			require.NoError(t, err)
-			a := readResponse(t, conn, false)
+			a := readLimitedResponseBody(t, conn, false)
 			require.NotEqual(t, 503, a.status, target)
 		}
 	}

@@ -15,7 +15,7 @@ func (s *Server) handleIgnition(ctx context.Context, r *request) (*reply, error)
 		return nil, notConfiguredError("Ignition configs")
 	}
 	node, nodeErr := s.cfg.Nodes.Find(ctx, ByUID, r.name)
-	note, err := s.checkGate(ctx, r, node, nodeErr)
+	note, err := s.admitThroughGate(ctx, r, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ func (s *Server) buildIgnitionConfig(ctx context.Context, r *request, node *Node
 	if err != nil {
 		return nil, "", err
 	}
-	b, err = s.compileFile(ctx, r, f, node)
+	b, err = s.compileIgnitionConfig(ctx, r, f, node)
 	return b, note, err
 }
 
@@ -50,24 +50,24 @@ func (s *Server) loadIgnitionSource(ctx context.Context, node *Node) (f *cachedF
 	case from == "":
 		return nil, "", lifecycle.NotFound.Errorf("%s has no Ignition config: set its attribute %s", node.Name, AttrIgnition)
 	case strings.Contains(from, "://"):
-		f, note, err = s.remote.get(ctx, from)
+		f, note, err = s.remote.getOrFetch(ctx, from)
 	default:
-		f, err = s.loadLocalConfig(ctx, from)
+		f, err = s.loadLocalIgnitionFile(ctx, from)
 	}
-	return f, note, asUnavailable(err)
+	return f, note, asUnavailableUnlessNotFound(err)
 }
 
-// validateRemoteConfig returns an error for an invalid remote config, so that the last valid one stays in use. Templates are not
+// validateRemoteIgnition returns an error for an invalid remote config, so that the last valid one stays in use. Templates are not
 // checked.
-func (s *Server) validateRemoteConfig(f *cachedFile) error {
+func (s *Server) validateRemoteIgnition(f *cachedFile) error {
 	if f.raw == nil {
 		return nil
 	}
-	_, err := s.compileIgnition(f.name, f.raw)
+	_, err := s.runIgnitionCompiler(f.name, f.raw)
 	return err
 }
 
-func (s *Server) loadLocalConfig(ctx context.Context, name string) (*cachedFile, error) {
+func (s *Server) loadLocalIgnitionFile(ctx context.Context, name string) (*cachedFile, error) {
 	if s.cfg.Content == nil {
 		return nil, notConfiguredError("files")
 	}
@@ -103,9 +103,9 @@ func (s *Server) handleIgnitionBinary(ctx context.Context, r *request) (*reply, 
 	if arch == "" {
 		arch = "x86_64"
 	}
-	f, err := s.openStableFile(ctx, "ignition/"+arch+"/ignition")
+	f, err := s.openFileOnceSettled(ctx, "ignition/"+arch+"/ignition")
 	if err != nil {
-		return nil, asUnavailable(err)
+		return nil, asUnavailableUnlessNotFound(err)
 	}
 	p.file = f
 	return p, nil

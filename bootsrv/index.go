@@ -133,14 +133,14 @@ func newNodeList(nodes []Node, before *nodeList) (*nodeList, error) {
 		mac: map[string]int32{}, uuid: map[string]int32{}, serial: map[string]int32{},
 	}
 	for i, n := range nodes {
-		normal, err := n.normalizeKeys()
+		normal, err := n.validateAndNormalizeKeys()
 		if err == nil {
 			err = checkAttributes(n.Attributes)
 		}
 		if err != nil {
-			return nil, lifecycle.WrapHost(err, hostForError(n.Name))
+			return nil, lifecycle.WrapHost(err, validHostNameOrEmpty(n.Name))
 		}
-		l.nodes[i] = before.reuseUnchanged(normal)
+		l.nodes[i] = before.reuseNodeIfUnchanged(normal)
 	}
 	slices.SortStableFunc(l.nodes, func(a, b *Node) int { return strings.Compare(a.Name, b.Name) })
 	for i := range l.nodes {
@@ -151,8 +151,8 @@ func newNodeList(nodes []Node, before *nodeList) (*nodeList, error) {
 	return l, nil
 }
 
-// reuseUnchanged returns the node of l that equals n, or else a new pointer to n.
-func (l *nodeList) reuseUnchanged(n Node) *Node {
+// reuseNodeIfUnchanged returns the node of l that equals n, or else a new pointer to n.
+func (l *nodeList) reuseNodeIfUnchanged(n Node) *Node {
 	if l != nil {
 		if i, ok, _ := l.findIndex(ByName, n.Name); ok && reflect.DeepEqual(*l.nodes[i], n) {
 			return l.nodes[i]
@@ -203,8 +203,8 @@ func addUniqueKey[K comparable](l *nodeList, keys map[K]int32, kind KeyKind, key
 	return nil
 }
 
-// hostForError returns name, or "" if name is malformed and must not become the host of an error.
-func hostForError(name string) string {
+// validHostNameOrEmpty returns name, or "" if name is malformed and must not become the host of an error.
+func validHostNameOrEmpty(name string) string {
 	if lifecycle.CheckName(name) != nil {
 		return ""
 	}

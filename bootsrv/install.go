@@ -23,10 +23,10 @@ func (s *Server) handleInstallHead(ctx context.Context, r *request) (*reply, err
 		other = "cw-install"
 	}
 	node, nodeErr := s.identifyAndAdmit(ctx, r)
-	p, err := s.buildTextReply(ctx, r, "install/"+r.name, node, nodeErr)
+	p, err := s.buildFileOrTemplateReply(ctx, r, "install/"+r.name, node, nodeErr)
 	if lifecycle.KindOf(err) == lifecycle.NotFound {
 		var err2 error
-		if p, err2 = s.buildTextReply(ctx, r, "install/"+other, node, nodeErr); lifecycle.KindOf(err2) != lifecycle.NotFound {
+		if p, err2 = s.buildFileOrTemplateReply(ctx, r, "install/"+other, node, nodeErr); lifecycle.KindOf(err2) != lifecycle.NotFound {
 			err = err2
 		}
 	}
@@ -46,7 +46,7 @@ func (s *Server) handleRepo(ctx context.Context, r *request) (*reply, error) {
 		return nil, notConfiguredError("files")
 	}
 	node, nodeErr := s.identifyAndAdmit(ctx, r)
-	p, err := s.buildTextReply(ctx, r, repositoryFile, node, nodeErr)
+	p, err := s.buildFileOrTemplateReply(ctx, r, repositoryFile, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error
 		return nil, lifecycle.Invalid.Errorf("malformed query: it must be of the form cpu=...&os=...&pkg=...")
 	}
 	if query.Get("cpu")+query.Get("os")+query.Get("pkg") == "" {
-		script := installer.DetectScript(base)
+		script := installer.PlatformDetectionScript(base)
 		return &reply{contentType: scriptContentType, body: newCachedBody(script), note: "detects"}, nil
 	}
 	m, err := installer.ParseTarget(query)
@@ -36,7 +36,7 @@ func (s *Server) handleInstaller(ctx context.Context, r *request) (*reply, error
 		return nil, err
 	}
 	if m.PackageType, err = s.choosePackageType(ctx, m); err != nil {
-		return nil, asUnavailable(err)
+		return nil, asUnavailableUnlessNotFound(err)
 	}
 	script := installer.InstallScript(base, m, s.cfg.Packages)
 	return &reply{
@@ -58,7 +58,7 @@ func (s *Server) choosePackageType(ctx context.Context, m installer.Target) (str
 		}
 	}
 	for _, typ := range usable {
-		has, err := s.hasPackages(ctx, typ, m.CPU)
+		has, err := s.hasAllClientPackages(ctx, typ, m.CPU)
 		if err != nil {
 			return "", err
 		}
@@ -72,15 +72,15 @@ func (s *Server) choosePackageType(ctx context.Context, m installer.Target) (str
 	return m.PackageType, nil
 }
 
-// hasPackages reports whether all packages can be downloaded. A missing tar counts if it can be converted from an rpm.
-func (s *Server) hasPackages(ctx context.Context, typ, arch string) (bool, error) {
+// hasAllClientPackages reports whether all packages can be downloaded. A missing tar counts if it can be converted from an rpm.
+func (s *Server) hasAllClientPackages(ctx context.Context, typ, arch string) (bool, error) {
 	if s.cfg.Content == nil {
 		return false, nil
 	}
 	for _, name := range s.cfg.Packages {
-		_, err := s.findPackage(ctx, typ, arch, name)
+		_, err := s.findPackageFileName(ctx, typ, arch, name)
 		if lifecycle.KindOf(err) == lifecycle.NotFound && typ == packages.Tar && s.canConvertRPM() {
-			_, err = s.findPackage(ctx, packages.RPM, arch, name)
+			_, err = s.findPackageFileName(ctx, packages.RPM, arch, name)
 		}
 		if lifecycle.KindOf(err) == lifecycle.NotFound {
 			return false, nil

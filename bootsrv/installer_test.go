@@ -335,7 +335,7 @@ func TestInstallerSelectsPackageType(t *testing.T) {
 // Any value is quoted as one word of the script.
 func TestInstallerQuotes(t *testing.T) {
 	for _, value := range []string{"", "$(touch /tmp/x)", "'; reboot; '", "a\nreboot", "`x`", "\\", "$HOME"} {
-		out, err := newShellSandbox(t, "").runScript(t, string(installer.BuildScript("printf %s \"$v\"", "v", value)))
+		out, err := newShellSandbox(t, "").runScript(t, string(installer.BuildScriptWithVariables("printf %s \"$v\"", "v", value)))
 		require.NoError(t, err, out)
 		require.Equal(t, value, out)
 	}

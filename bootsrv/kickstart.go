@@ -17,11 +17,11 @@ func (s *Server) handleKickstart(ctx context.Context, r *request) (*reply, error
 		return nil, lifecycle.NotFound.Errorf("%q is not a kickstart file: request the name without a leading dot and without the suffix %s", r.name, render.Suffix)
 	}
 	node, nodeErr := s.identifyNode(ctx, r)
-	note, err := s.checkGate(ctx, r, node, nodeErr)
+	note, err := s.admitThroughGate(ctx, r, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.buildTextReply(ctx, r, "kickstarts/"+r.name, node, nodeErr)
+	p, err := s.buildFileOrTemplateReply(ctx, r, "kickstarts/"+r.name, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}

@@ -60,7 +60,7 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	if cfg.Content == nil {
 		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "Config.Content is nil: set it")
 	}
-	l := configLinter{s: newOfflineServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{}, arches: map[string]bool{}}
+	l := configLinter{s: newUnrestrictedSilentServer(cfg), found: map[string]*Finding{}, seen: map[digest]bool{}, arches: map[string]bool{}}
 	if err := l.s.err; err != nil {
 		return nil, lifecycle.WrapOp(err, op)
 	}
@@ -77,8 +77,8 @@ func Lint(ctx context.Context, cfg Config) ([]Finding, error) {
 	return l.sortedFindings(), nil
 }
 
-// newOfflineServer returns a server without audit and log, and without restrictions of clients.
-func newOfflineServer(cfg Config) *Server {
+// newUnrestrictedSilentServer returns a server without audit and log, and without restrictions of clients.
+func newUnrestrictedSilentServer(cfg Config) *Server {
 	cfg.Gate, cfg.Audit, cfg.Log, cfg.Allow, cfg.Proxies = nil, nil, nil, nil, nil
 	return New(cfg)
 }
@@ -128,7 +128,7 @@ func (l *configLinter) lintDirectory(ctx context.Context, dir string) error {
 	}
 	for _, name := range names {
 		full := dir + "/" + name
-		data, err := l.readFile(ctx, full)
+		data, err := l.readFirstMiB(ctx, full)
 		if err != nil {
 			return err
 		}
@@ -138,7 +138,7 @@ func (l *configLinter) lintDirectory(ctx context.Context, dir string) error {
 		}
 		if isTemplate {
 			if _, err := render.Parse(full, data); err != nil {
-				l.addFinding(true, full, "", errorCause(err))
+				l.addFinding(true, full, "", errorCauseText(err))
 			}
 		}
 		for _, text := range lintLineEndings(data) {
@@ -151,8 +151,8 @@ func (l *configLinter) lintDirectory(ctx context.Context, dir string) error {
 	return nil
 }
 
-// readFile returns at most the first MiB of a file.
-func (l *configLinter) readFile(ctx context.Context, name string) ([]byte, error) {
+// readFirstMiB returns at most the first MiB of a file.
+func (l *configLinter) readFirstMiB(ctx context.Context, name string) ([]byte, error) {
 	f, err := l.s.cfg.Content.Open(ctx, name)
 	if err != nil {
 		return nil, err
@@ -194,7 +194,7 @@ func (l *configLinter) lintNodes(ctx context.Context) error {
 	for _, arch := range slices.Sorted(maps.Keys(l.arches)) {
 		name := "ignition/" + arch + "/ignition"
 		if f, err := l.s.cfg.Content.Open(ctx, name); err != nil {
-			l.addFinding(false, name, "", "nodes without their own Ignition binary cannot download one: "+errorCause(err))
+			l.addFinding(false, name, "", "nodes without their own Ignition binary cannot download one: "+errorCauseText(err))
 		} else {
 			_ = f.Body.Close()
 		}
@@ -220,9 +220,9 @@ func (l *configLinter) lintIgnition(ctx context.Context, n *Node) {
 		l.addFinding(true, "", n.Name, "has an Ignition config, but this server has no compiler: set Config.Ignition")
 		return
 	}
-	_, note, err := l.s.buildIgnitionConfig(ctx, newNodeRequest(ctx, n), n)
+	_, note, err := l.s.buildIgnitionConfig(ctx, newSimulatedNodeRequest(ctx, n), n)
 	if err != nil {
-		l.addFinding(true, file, n.Name, errorCause(err))
+		l.addFinding(true, file, n.Name, errorCauseText(err))
 		return
 	}
 	if note != "" {
@@ -238,7 +238,7 @@ func (l *configLinter) addCompilerWarnings(ctx context.Context, file string, n *
 	if !ok || err != nil {
 		return
 	}
-	text, err := l.s.renderFile(ctx, newNodeRequest(ctx, n), f, n)
+	text, err := l.s.renderIfTemplate(ctx, newSimulatedNodeRequest(ctx, n), f, n)
 	if err != nil || l.seen[text.digest] {
 		return
 	}
@@ -262,9 +262,9 @@ func (l *configLinter) lintZTPScript(ctx context.Context, n *Node) {
 	if len(n.Addrs) == 0 {
 		l.addFinding(true, "", n.Name, "boots by ZTP but has no address that identifies it: set an address")
 	}
-	p, err := l.s.buildTextReply(ctx, newNodeRequest(ctx, n), name, n, nil)
+	p, err := l.s.buildFileOrTemplateReply(ctx, newSimulatedNodeRequest(ctx, n), name, n, nil)
 	if err != nil {
-		l.addFinding(true, name, n.Name, errorCause(err))
+		l.addFinding(true, name, n.Name, errorCauseText(err))
 		return
 	}
 	if p.file != nil {
@@ -280,8 +280,8 @@ func (l *configLinter) lintZTPScript(ctx context.Context, n *Node) {
 	}
 }
 
-// newNodeRequest returns a request like the node's own.
-func newNodeRequest(ctx context.Context, n *Node) *request {
+// newSimulatedNodeRequest returns a request like the node's own.
+func newSimulatedNodeRequest(ctx context.Context, n *Node) *request {
 	r := &request{Request: (&http.Request{Header: http.Header{}, Host: "localhost"}).WithContext(ctx)}
 	if len(n.Addrs) > 0 {
 		r.from = n.Addrs[0].Unmap()
@@ -315,7 +315,7 @@ func LintZTP(name string, script []byte) []Finding {
 	if !bytes.HasSuffix(script, []byte("\n")) {
 		add(false, "does not end with a line break: the file may be truncated")
 	}
-	if severe, text := lintExitStatus(script); text != "" {
+	if severe, text := lintFinalExitZero(script); text != "" {
 		add(severe, text)
 	}
 	return all
@@ -335,8 +335,8 @@ func lintLineEndings(text []byte) []string {
 	return all
 }
 
-// lintExitStatus checks the end of a shell script. A switch runs the script again unless its exit status is 0.
-func lintExitStatus(script []byte) (severe bool, text string) {
+// lintFinalExitZero checks the end of a shell script. A switch runs the script again unless its exit status is 0.
+func lintFinalExitZero(script []byte) (severe bool, text string) {
 	first, _, _ := bytes.Cut(script, []byte("\n"))
 	if !bytes.HasPrefix(first, []byte("#!")) || !bytes.HasSuffix(bytes.TrimRight(first, " \r"), []byte("sh")) {
 		return false, "" // not a shell script
@@ -351,7 +351,7 @@ func lintExitStatus(script []byte) (severe bool, text string) {
 	switch {
 	case len(words) == 2 && words[0] == "exit" && words[1] == "0":
 		return false, ""
-	case len(words) == 2 && words[0] == "exit" && render.IsTokenRune(rune(words[1][0])):
+	case len(words) == 2 && words[0] == "exit" && render.IsSafeUnescapedRune(rune(words[1][0])):
 		return true, "ends with " + sanitizeLine(last) + ": only exit 0 tells a switch that it is done"
 	}
 	return false, "does not end with exit 0: its last command decides whether a switch runs it again"

@@ -57,8 +57,8 @@ type Nodes interface {
 // maxAttributeBytes is the maximum length of an attribute's value.
 const maxAttributeBytes = 64 << 10
 
-// normalizeKeys returns n with its keys in normal form, or an Invalid error. normalizeKeys does not change the caller's slices.
-func (n Node) normalizeKeys() (Node, error) {
+// validateAndNormalizeKeys returns n with its keys in normal form, or an Invalid error. validateAndNormalizeKeys does not change the caller's slices.
+func (n Node) validateAndNormalizeKeys() (Node, error) {
 	if err := lifecycle.CheckName(n.Name); err != nil {
 		return n, err
 	}

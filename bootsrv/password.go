@@ -26,7 +26,7 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 	if new(http.CrossOriginProtection).Check(r.Request) != nil {
 		return nil, lifecycle.Denied.Errorf("cross-origin requests are not allowed: use curl or the installer")
 	}
-	guess, err := readPassword(r)
+	guess, err := readPasswordFromBody(r)
 	if err != nil {
 		return nil, err
 	}
@@ -45,8 +45,8 @@ func (s *Server) handlePassword(ctx context.Context, r *request) (*reply, error)
 	return &reply{contentType: "application/json", body: newCachedBody([]byte("{\"success\":true}\n"))}, nil
 }
 
-// readPassword reads {"admin_pass":"…"}; other keys are ignored. The errors never quote the body.
-func readPassword(r *request) (lifecycle.Secret, error) {
+// readPasswordFromBody reads {"admin_pass":"…"}; other keys are ignored. The errors never quote the body.
+func readPasswordFromBody(r *request) (lifecycle.Secret, error) {
 	var none lifecycle.Secret
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxPasswordBody+1))
 	if err != nil {
@@ -55,14 +55,14 @@ func readPassword(r *request) (lifecycle.Secret, error) {
 	if len(data) > maxPasswordBody {
 		return none, &httpError{status: http.StatusRequestEntityTooLarge, header: "Connection", value: "close", reason: "the body has more than 4096 bytes"}
 	}
-	if guess, ok := parsePassword(data); ok {
+	if guess, ok := parsePasswordJSON(data); ok {
 		return guess, nil
 	}
 	return none, lifecycle.Invalid.Errorf(`the body must be the JSON object {"admin_pass":"..."} with a non-empty string`)
 }
 
-// parsePassword requires exactly one key admin_pass. [json.Unmarshal] would also accept ADMIN_PASS, and the last of several keys.
-func parsePassword(data []byte) (guess lifecycle.Secret, ok bool) {
+// parsePasswordJSON requires exactly one key admin_pass. [json.Unmarshal] would also accept ADMIN_PASS, and the last of several keys.
+func parsePasswordJSON(data []byte) (guess lifecycle.Secret, ok bool) {
 	if !utf8.Valid(data) {
 		return guess, false
 	}

@@ -20,7 +20,7 @@ func ReloadPeriodically(ctx context.Context, every time.Duration, load func(cont
 	retry := firstRetry
 	for ctx.Err() == nil {
 		pause := every
-		if err := loadOnce(ctx, every, load); err == nil {
+		if err := loadWithTimeout(ctx, every, load); err == nil {
 			retry = firstRetry
 		} else if ctx.Err() == nil {
 			if report != nil {
@@ -37,7 +37,7 @@ func ReloadPeriodically(ctx context.Context, every time.Duration, load func(cont
 	return nil
 }
 
-func loadOnce(ctx context.Context, every time.Duration, load func(context.Context) error) error {
+func loadWithTimeout(ctx context.Context, every time.Duration, load func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, max(every, time.Minute))
 	defer cancel()
 	return load(ctx)

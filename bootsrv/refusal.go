@@ -32,9 +32,9 @@ func retryAfterError(status int, after time.Duration, reason string) error {
 	return &httpError{status: status, header: "Retry-After", value: strconv.FormatInt(seconds, 10), reason: reason}
 }
 
-// asUnavailable changes the kind of err to Unavailable (503), so that a booting node retries. Otherwise, a broken template would be
+// asUnavailableUnlessNotFound changes the kind of err to Unavailable (503), so that a booting node retries. Otherwise, a broken template would be
 // a client error, and end the boot. NotFound and Canceled stay.
-func asUnavailable(err error) error {
+func asUnavailableUnlessNotFound(err error) error {
 	if k := lifecycle.KindOf(err); k == lifecycle.NotFound || k == lifecycle.Canceled || k == "" {
 		return err
 	}
@@ -69,7 +69,7 @@ func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err e
 	case errors.As(err, &known):
 		reason = known.reason
 	case status < http.StatusInternalServerError:
-		reason = errorCause(err)
+		reason = errorCauseText(err)
 	default:
 		id := newRequestID()
 		reason = "this cannot be served now (request " + id + " in the server's log): retry later"
@@ -101,8 +101,8 @@ func (s *Server) writeError(w http.ResponseWriter, r *request, status int, err e
 	return int64(n)
 }
 
-// errorCause returns an error's text without the operation and host.
-func errorCause(err error) string {
+// errorCauseText returns an error's text without the operation and host.
+func errorCauseText(err error) string {
 	var e *lifecycle.Error
 	if errors.As(err, &e) && e.Err != nil {
 		return e.Err.Error()
@@ -111,7 +111,7 @@ func errorCause(err error) string {
 }
 
 // sanitizeLine returns text as one line without control characters.
-func sanitizeLine(text string) string { return printable.Line(text, maxReasonBytes) }
+func sanitizeLine(text string) string { return printable.SanitizeLine(text, maxReasonBytes) }
 
 // formatErrorBody formats a reason in the syntax of the endpoint's files, because many clients run or parse the answer without
 // checking the status.

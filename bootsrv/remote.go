@@ -23,20 +23,20 @@ const (
 	maxURL           = 4096            // bytes
 )
 
-// remoteCache caches remote configs. Concurrent requests for a config share one fetch. A config is fresh for Limits.RemoteTTL. If
+// remoteConfigCache caches remote configs. Concurrent requests for a config share one fetch. A config is fresh for Limits.RemoteTTL. If
 // the next fetch fails, the old config is used for up to Limits.RemoteMaxStale, with a retry every few seconds. If the source
 // answers NotFound, the old config is dropped.
 //
 // A URL may end in "#sha256=<hex>". The content must have that digest, and is fetched only once while it is cached.
 //
-// A remoteCache is safe for concurrent use.
-type remoteCache struct {
+// A remoteConfigCache is safe for concurrent use.
+type remoteConfigCache struct {
 	sources map[string]Source
 	limits  Limits
 	check   func(*cachedFile) error // returns an error for an invalid config
 	log     *slog.Logger
 	cache   *cache.LRU[string, *remoteConfig] // by URL
-	flights cache.Group[string, *remoteConfig]
+	flights cache.SingleFlight[string, *remoteConfig]
 	slots   chan struct{}
 }
 
@@ -51,20 +51,20 @@ type remoteConfig struct {
 }
 
 // newRemoteCache returns a remote whose cache has room for at least the largest config. l must have its defaults set.
-func newRemoteCache(sources map[string]Source, l Limits, check func(*cachedFile) error, log *slog.Logger) *remoteCache {
-	return &remoteCache{
+func newRemoteCache(sources map[string]Source, l Limits, check func(*cachedFile) error, log *slog.Logger) *remoteConfigCache {
+	return &remoteConfigCache{
 		sources: sources, limits: l, check: check, log: log,
 		cache: cache.NewLRU[string, *remoteConfig](max(l.CacheBytes/4, l.RenderBytes+cache.ItemOverhead)),
 		slots: make(chan struct{}, maxRemoteFetches),
 	}
 }
 
-// get returns a config, and a note if the config is outdated because its source fails.
+// getOrFetch returns a config, and a note if the config is outdated because its source fails.
 //
 // Errors: NotFound when the source has no such config; Unavailable, Timeout, Canceled; Precondition for problems that an
 // administrator must solve (a malformed URL, a denied host, a wrong digest), so that a booting node retries and does not give
 // up.
-func (c *remoteCache) get(ctx context.Context, raw string) (f *cachedFile, note string, err error) {
+func (c *remoteConfigCache) getOrFetch(ctx context.Context, raw string) (f *cachedFile, note string, err error) {
 	have := c.cache.Get(raw)
 	if have == nil {
 		have = &remoteConfig{}
@@ -83,7 +83,7 @@ func (c *remoteCache) get(ctx context.Context, raw string) (f *cachedFile, note 
 }
 
 // needsRefresh reports whether to fetch the config again.
-func (c *remoteCache) needsRefresh(have *remoteConfig) bool {
+func (c *remoteConfigCache) needsRefresh(have *remoteConfig) bool {
 	if have.err != nil {
 		return time.Since(have.tried) >= remoteRetryDelay
 	}
@@ -91,15 +91,15 @@ func (c *remoteCache) needsRefresh(have *remoteConfig) bool {
 }
 
 // canServeStale reports whether the cached config may be used while its source fails.
-func (c *remoteCache) canServeStale(have *remoteConfig) bool {
+func (c *remoteConfigCache) canServeStale(have *remoteConfig) bool {
 	return have.file != nil && time.Since(have.at) < c.limits.RemoteMaxStale
 }
 
 // refreshConfig fetches a config, or joins a running fetch, and returns the new state. If the old config can be used, refreshConfig waits only
 // for a short time. If the last fetch failed too, refreshConfig fetches in the background and returns at once, because the source may
 // hang.
-func (c *remoteCache) refreshConfig(ctx context.Context, raw string, have *remoteConfig) (*remoteConfig, error) {
-	t, err := c.parseTarget(raw)
+func (c *remoteConfigCache) refreshConfig(ctx context.Context, raw string, have *remoteConfig) (*remoteConfig, error) {
+	t, err := c.parseConfigURL(raw)
 	if err != nil {
 		return have, err
 	}
@@ -124,7 +124,7 @@ func (c *remoteCache) refreshConfig(ctx context.Context, raw string, have *remot
 }
 
 // fetchAndCache waits for a free slot, fetches the config, and caches the result.
-func (c *remoteCache) fetchAndCache(ctx context.Context, t remoteTarget, have *remoteConfig) *remoteConfig {
+func (c *remoteConfigCache) fetchAndCache(ctx context.Context, t remoteConfigURL, have *remoteConfig) *remoteConfig {
 	if now := c.cache.Get(t.raw); now != nil && now != have {
 		return now // another request has renewed the config
 	}
@@ -146,10 +146,10 @@ func (c *remoteCache) fetchAndCache(ctx context.Context, t remoteTarget, have *r
 }
 
 // fetchAndValidate fetches and checks a config. fetchAndValidate returns a panic as an error, because hostile data must not end the server.
-func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *cachedFile, err error) {
+func (c *remoteConfigCache) fetchAndValidate(ctx context.Context, t remoteConfigURL) (f *cachedFile, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			f, err = nil, t.wrapError(lifecycle.Internal.Errorf("the source or the compiler panicked: %v; report this bug to its author", r))
+			f, err = nil, t.redactAndClassifyError(lifecycle.Internal.Errorf("the source or the compiler panicked: %v; report this bug to its author", r))
 		}
 	}()
 	ctx, cancel := context.WithTimeout(ctx, c.limits.RemoteTimeout)
@@ -157,7 +157,7 @@ func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *
 	most := c.limits.RenderBytes
 	name, data, err := t.source.Fetch(ctx, t.url, most)
 	if err != nil {
-		return nil, t.wrapError(err)
+		return nil, t.redactAndClassifyError(err)
 	}
 	sum := sha256.Sum256(data)
 	digest := hex.EncodeToString(sum[:])
@@ -173,18 +173,18 @@ func (c *remoteCache) fetchAndValidate(ctx context.Context, t remoteTarget) (f *
 		err = lifecycle.Precondition.Errorf("its SHA-256 is %s, which differs from the digest in the URL: "+
 			"find out who changed the file, then correct the file or the URL", digest)
 	default:
-		if err = f.setContent(data, isTemplate); err == nil {
+		if err = f.setRawOrParseTemplate(data, isTemplate); err == nil {
 			err = c.check(f)
 		}
 	}
 	if err != nil {
-		return nil, t.wrapError(err)
+		return nil, t.redactAndClassifyError(err)
 	}
 	return f, nil
 }
 
-// remoteTarget is a parsed URL.
-type remoteTarget struct {
+// remoteConfigURL is a parsed URL.
+type remoteConfigURL struct {
 	source   Source
 	raw      string // the original URL, with secrets
 	url      string // without the fragment
@@ -193,10 +193,10 @@ type remoteTarget struct {
 	secret   []string
 }
 
-// parseTarget parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
-func (c *remoteCache) parseTarget(raw string) (remoteTarget, error) {
-	bad := func(format string, args ...any) (remoteTarget, error) {
-		return remoteTarget{}, lifecycle.Precondition.Errorf("the URL of a remote config "+format, args...)
+// parseConfigURL parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
+func (c *remoteConfigCache) parseConfigURL(raw string) (remoteConfigURL, error) {
+	bad := func(format string, args ...any) (remoteConfigURL, error) {
+		return remoteConfigURL{}, lifecycle.Precondition.Errorf("the URL of a remote config "+format, args...)
 	}
 	if len(raw) > maxURL {
 		return bad("is longer than %d bytes", maxURL)
@@ -210,7 +210,7 @@ func (c *remoteCache) parseTarget(raw string) (remoteTarget, error) {
 	if source == nil {
 		return bad("begins with %q, for which no source is configured", u.Scheme+"://")
 	}
-	t := remoteTarget{source: source, raw: raw, url: bare, redacted: redact.URL(u), secret: redact.SecretsOfURL(raw, u)}
+	t := remoteConfigURL{source: source, raw: raw, url: bare, redacted: redact.URL(u), secret: redact.SecretsOfURL(raw, u)}
 	if fragment != "" {
 		pin, ok := strings.CutPrefix(strings.ToLower(fragment), "sha256=")
 		if _, err := hex.DecodeString(pin); !ok || err != nil || len(pin) != 2*sha256.Size {
@@ -221,8 +221,8 @@ func (c *remoteCache) parseTarget(raw string) (remoteTarget, error) {
 	return t, nil
 }
 
-// wrapError returns an error of a source without the URL's secrets. Kinds that would end a boot become Precondition.
-func (t remoteTarget) wrapError(err error) error {
+// redactAndClassifyError returns an error of a source without the URL's secrets. Kinds that would end a boot become Precondition.
+func (t remoteConfigURL) redactAndClassifyError(err error) error {
 	kind := lifecycle.KindOf(err)
 	switch kind {
 	case lifecycle.NotFound, lifecycle.Unavailable, lifecycle.Timeout, lifecycle.Internal:

@@ -17,20 +17,20 @@ type renderResult struct {
 	err error
 }
 
-// renderFile returns f, rendered for node if f is a template. node is nil for an unknown client.
-func (s *Server) renderFile(ctx context.Context, r *request, f *cachedFile, node *Node) (*cachedBody, error) {
+// renderIfTemplate returns f, rendered for node if f is a template. node is nil for an unknown client.
+func (s *Server) renderIfTemplate(ctx context.Context, r *request, f *cachedFile, node *Node) (*cachedBody, error) {
 	if f.raw != nil {
 		return f.raw, nil
 	}
-	return s.getOrRender(ctx, r, f, node, renderedKind)
+	return s.getCachedOrRender(ctx, r, f, node, renderedKind)
 }
 
-// compileFile returns the valid Ignition config that f makes for node.
-func (s *Server) compileFile(ctx context.Context, r *request, f *cachedFile, node *Node) (*cachedBody, error) {
-	return s.getOrRender(ctx, r, f, node, compiledKind)
+// compileIgnitionConfig returns the valid Ignition config that f makes for node.
+func (s *Server) compileIgnitionConfig(ctx context.Context, r *request, f *cachedFile, node *Node) (*cachedBody, error) {
+	return s.getCachedOrRender(ctx, r, f, node, compiledKind)
 }
 
-func (s *Server) getOrRender(ctx context.Context, r *request, f *cachedFile, node *Node, kind cacheKind) (*cachedBody, error) {
+func (s *Server) getCachedOrRender(ctx context.Context, r *request, f *cachedFile, node *Node, kind cacheKind) (*cachedBody, error) {
 	key := cacheKey{kind: kind, name: f.key, version: f.version}
 	if f.tmpl != nil {
 		if f.tmpl.PerNode && node != nil {
@@ -72,7 +72,7 @@ func (s *Server) renderAndCache(key *cacheKey, f *cachedFile, node *Node) *rende
 		b, err = s.renderTemplate(f.tmpl, node, v)
 	}
 	if err == nil && key.kind == compiledKind {
-		b, err = s.compileIgnition(f.name, b)
+		b, err = s.runIgnitionCompiler(f.name, b)
 	}
 	if err != nil {
 		m := &renderResult{err: err}
@@ -93,7 +93,7 @@ func (s *Server) renderTemplate(t *render.Template, node *Node, v render.Vars) (
 		scratch = new([]byte)
 	}
 	defer s.scratch.Put(scratch)
-	data, err := t.Render((*scratch)[:0], templateNode(node), v)
+	data, err := t.Render((*scratch)[:0], toTemplateNode(node), v)
 	if err != nil {
 		return nil, err
 	}
@@ -103,8 +103,8 @@ func (s *Server) renderTemplate(t *render.Template, node *Node, v render.Vars) (
 	return newCachedBody(bytes.Clone(data)), nil
 }
 
-// templateNode returns the fields of n that templates can use, or nil for an unknown client.
-func templateNode(n *Node) *render.Node {
+// toTemplateNode returns the fields of n that templates can use, or nil for an unknown client.
+func toTemplateNode(n *Node) *render.Node {
 	if n == nil {
 		return nil
 	}
@@ -113,9 +113,9 @@ func templateNode(n *Node) *render.Node {
 	}
 }
 
-// compileIgnition compiles b to an Ignition config. Contents that are known to be valid are not parsed again, because parsing takes a
+// runIgnitionCompiler compiles b to an Ignition config. Contents that are known to be valid are not parsed again, because parsing takes a
 // millisecond.
-func (s *Server) compileIgnition(name string, b *cachedBody) (*cachedBody, error) {
+func (s *Server) runIgnitionCompiler(name string, b *cachedBody) (*cachedBody, error) {
 	id := sha256.Sum256(append(b.digest[:len(b.digest):len(b.digest)], path.Ext(name)...))
 	if s.validDigests.contains(id) {
 		return b, nil

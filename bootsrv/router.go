@@ -20,7 +20,7 @@ const (
 // wrong method.
 func routeRequest(r *request) (handler, error) {
 	var segments [maxSegments]string
-	n, ok := splitPath(r.URL.EscapedPath(), &segments)
+	n, ok := splitAndDecodePath(r.URL.EscapedPath(), &segments)
 	if !ok {
 		return nil, errNoRoute
 	}
@@ -28,14 +28,14 @@ func routeRequest(r *request) (handler, error) {
 	if h == nil {
 		return nil, errNoRoute
 	}
-	return h, checkMethod(r)
+	return h, checkHTTPMethodAllowed(r)
 }
 
 var errNoRoute = lifecycle.NotFound.Errorf("unknown path: see the list of endpoints in the documentation of bootsrv")
 
-// splitPath splits an escaped path into its segments, and decodes each once. splitPath reports false if a segment is not a plain name,
+// splitAndDecodePath splits an escaped path into its segments, and decodes each once. splitAndDecodePath reports false if a segment is not a plain name,
 // or if there are too many.
-func splitPath(path string, segments *[maxSegments]string) (n int, ok bool) {
+func splitAndDecodePath(path string, segments *[maxSegments]string) (n int, ok bool) {
 	path, ok = strings.CutPrefix(path, "/")
 	if !ok {
 		return 0, false
@@ -53,16 +53,16 @@ func splitPath(path string, segments *[maxSegments]string) (n int, ok bool) {
 		if n == maxSegments {
 			return 0, false
 		}
-		if segments[n], ok = decodeSegment(segment); !ok {
+		if segments[n], ok = decodePathSegment(segment); !ok {
 			return 0, false
 		}
 	}
 	return n, true
 }
 
-// decodeSegment decodes one segment, and reports whether the segment is a plain name: printable, without slashes and backslashes, not
+// decodePathSegment decodes one segment, and reports whether the segment is a plain name: printable, without slashes and backslashes, not
 // "." or "..", and not too long.
-func decodeSegment(segment string) (string, bool) {
+func decodePathSegment(segment string) (string, bool) {
 	if strings.IndexByte(segment, '%') >= 0 {
 		decoded, err := url.PathUnescape(segment)
 		if err != nil {
@@ -78,13 +78,13 @@ func decodeSegment(segment string) (string, bool) {
 		case c == '/' || c == '\\' || c < ' ' || c == 0x7f:
 			return "", false
 		case c >= utf8.RuneSelf:
-			return segment, utf8.ValidString(segment) && strings.IndexFunc(segment, isForbiddenInName) < 0
+			return segment, utf8.ValidString(segment) && strings.IndexFunc(segment, isForbiddenNameRune) < 0
 		}
 	}
 	return segment, true
 }
 
-func isForbiddenInName(c rune) bool { return !unicode.IsPrint(c) || c == '\\' || c == '/' }
+func isForbiddenNameRune(c rune) bool { return !unicode.IsPrint(c) || c == '\\' || c == '/' }
 
 // matchEndpoint sets the endpoint and the names of r, and returns the handler, or nil for an unknown path.
 func matchEndpoint(r *request, path []string) handler {
@@ -102,12 +102,12 @@ func matchEndpoint(r *request, path []string) handler {
 		r.endpoint = ZTP
 		return (*Server).handleZTP
 	case len(path) > 1 && path[0] == "install":
-		return matchInstall(r, path[1:])
+		return matchInstallEndpoint(r, path[1:])
 	}
 	return nil
 }
 
-func matchInstall(r *request, path []string) handler {
+func matchInstallEndpoint(r *request, path []string) handler {
 	switch {
 	case len(path) == 2 && path[0] == "head" && (path[1] == "scyld-install" || path[1] == "cw-install"):
 		r.endpoint, r.name = InstallHead, path[1]
@@ -122,13 +122,13 @@ func matchInstall(r *request, path []string) handler {
 		r.endpoint = Installer
 		return (*Server).handleInstaller
 	case len(path) >= 3 && len(path) <= 5 && path[0] == "client" && path[1] == "download":
-		return matchDownload(r, path[2:])
+		return matchDownloadEndpoint(r, path[2:])
 	}
 	return nil
 }
 
-// matchDownload parses the path of a download. The query has the type and architecture if the path does not.
-func matchDownload(r *request, path []string) handler {
+// matchDownloadEndpoint parses the path of a download. The query has the type and architecture if the path does not.
+func matchDownloadEndpoint(r *request, path []string) handler {
 	r.endpoint, r.name = Download, path[len(path)-1]
 	if len(path) > 1 {
 		r.pkgType = path[0]
@@ -149,7 +149,7 @@ func matchDownload(r *request, path []string) handler {
 	return (*Server).handleDownload
 }
 
-func checkMethod(r *request) error {
+func checkHTTPMethodAllowed(r *request) error {
 	allowed := "GET, HEAD"
 	if r.endpoint == Password {
 		allowed = "POST"

@@ -31,12 +31,12 @@ type Server struct {
 	retryAfter string // seconds
 
 	conns         connTracker
-	bodies, files *ratelimit.Limiter
+	bodies, files *ratelimit.ConcurrencyLimiter
 	cache         *cache.LRU[cacheKey, any]
-	flights       cache.Group[cacheKey, any]
+	flights       cache.SingleFlight[cacheKey, any]
 	scratch       sync.Pool // *[]byte, buffers for templates
 	validDigests  digestSet // valid Ignition configs
-	remote        *remoteCache
+	remote        *remoteConfigCache
 	conversions   packages.ConversionPool
 	guesses       ratelimit.GuessLimiter
 	audit         *auditor
@@ -54,18 +54,18 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cfg: cfg, err: cfg.Check(), log: cfg.Log, startedAt: time.Now(), baseURL: strings.TrimSuffix(cfg.BaseURL, "/"),
 		retryAfter:   strconv.FormatInt(ceilSeconds(l.RetryAfter), 10),
-		conns:        connTracker{limit: ratelimit.NewLimiter(l.Connections, l.connectionsPerClient())},
-		bodies:       ratelimit.NewLimiter(l.Concurrent, l.PerClient),
-		files:        ratelimit.NewLimiter(l.Transfers, l.PerClient),
+		conns:        connTracker{limit: ratelimit.NewConcurrencyLimiter(l.Connections, l.connectionsPerClient())},
+		bodies:       ratelimit.NewConcurrencyLimiter(l.Concurrent, l.PerClient),
+		files:        ratelimit.NewConcurrencyLimiter(l.Transfers, l.PerClient),
 		cache:        cache.NewLRU[cacheKey, any](l.CacheBytes),
-		flights:      cache.Group[cacheKey, any]{Limit: l.Concurrent + l.Transfers}, // a hung read keeps a thread
+		flights:      cache.SingleFlight[cacheKey, any]{Limit: l.Concurrent + l.Transfers}, // a hung read keeps a thread
 		conversions:  packages.NewConversionPool(),
 		validDigests: digestSet{size: maxValidDigests},
 	}
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}
-	s.remote = newRemoteCache(cfg.Sources, l, s.validateRemoteConfig, s.log)
+	s.remote = newRemoteCache(cfg.Sources, l, s.validateRemoteIgnition, s.log)
 	s.audit = newAuditor(cfg.Audit, max(l.AuditQueue, 1), s.log)
 	return s
 }
@@ -93,7 +93,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, hr *http.Request) {
 	}
 	if s.cfg.Audit != nil {
 		f.Took, f.Endpoint, f.Name, f.Client = time.Since(f.At), r.endpoint, r.name, r.from
-		s.audit.enqueue(&f)
+		s.audit.enqueueOrDrop(&f)
 	}
 }
 
@@ -115,14 +115,14 @@ func isClientGone(r *http.Request) bool { return errors.Is(r.Context().Err(), co
 func (s *Server) dispatchRequest(w http.ResponseWriter, r *request, f *FetchRecord) error {
 	handle, wrong := routeRequest(r)
 	var err error
-	if r.from, err = s.authorizeClient(r.Request); err != nil {
+	if r.from, err = s.resolveAllowedClientAddr(r.Request); err != nil {
 		return err
 	}
 	if wrong != nil {
 		return wrong
 	}
 	if s.err != nil {
-		return asUnavailable(s.err)
+		return asUnavailableUnlessNotFound(s.err)
 	}
 	place := s.bodies
 	if r.endpoint == Download || r.endpoint == IgnitionBin {
@@ -164,5 +164,5 @@ func (s *Server) LostAuditRecords() int64 { return s.audit.lost.Load() }
 // Close cancels running conversions of packages, and waits until Config.Audit was called for all queued fetches. Later fetches
 // are counted as lost. Errors: Timeout and Canceled when ctx ends first.
 func (s *Server) Close(ctx context.Context) error {
-	return lifecycle.WrapOp(errors.Join(s.conversions.Close(ctx), s.audit.close(ctx)), "bootsrv.Close")
+	return lifecycle.WrapOp(errors.Join(s.conversions.Close(ctx), s.audit.drainAndClose(ctx)), "bootsrv.Close")
 }

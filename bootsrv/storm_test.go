@@ -75,7 +75,7 @@ func (n *stormNode) fetchBootFiles() error {
 				return fmt.Errorf("node %d: %s: %w", n.number, t[0], err)
 			}
 			if status == http.StatusOK {
-				if !containsAddr(body, t[1]) {
+				if !anyPrefixContains(body, t[1]) {
 					return fmt.Errorf("node %d: %s: got %q", n.number, t[0], body)
 				}
 				break
@@ -90,7 +90,7 @@ func (n *stormNode) fetchBootFiles() error {
 	return nil
 }
 
-func containsAddr(body []byte, want string) bool {
+func anyPrefixContains(body []byte, want string) bool {
 	for i := 0; i+len(want) <= len(body); i++ {
 		if string(body[i:i+len(want)]) == want {
 			return true

@@ -65,29 +65,29 @@ func (s *URLSource) fetchURL(ctx context.Context, rawURL string, limit int64) (s
 	if err != nil {
 		return "", nil, err
 	}
-	data, err := readResponse(ctx, resp, limit)
+	data, err := readLimitedResponseBody(ctx, resp, limit)
 	return path.Base("/" + u.Path), data, err
 }
 
 // Copy writes the content of a URL to w, without unpacking compressed content. The errors are those of [URLSource.Fetch]. After
 // an error, w may have a part of the content. Only ctx limits the time.
 func (s *URLSource) Copy(ctx context.Context, rawURL string, w io.Writer, limit int64) error {
-	_, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // copyResponse does
+	_, resp, err := s.getFollowingRedirects(ctx, rawURL) //nolint:bodyclose // copyLimitedResponseBody does
 	if err == nil {
-		err = copyResponse(ctx, resp, w, limit)
+		err = copyLimitedResponseBody(ctx, resp, w, limit)
 	}
 	return lifecycle.WrapOp(err, "bootsrv.URLSource.Copy")
 }
 
 // getFollowingRedirects requests a URL, and follows redirects. getFollowingRedirects returns the original URL.
 func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*url.URL, *http.Response, error) {
-	asked, err := s.parseURL(rawURL)
+	asked, err := s.parseAllowedURL(rawURL)
 	if err != nil {
 		return nil, nil, err
 	}
 	u := asked
 	for range maxRedirects + 1 {
-		resp, err := s.sendRequest(ctx, u)
+		resp, err := s.sendGetRequest(ctx, u)
 		if err != nil || !isRedirect(resp.StatusCode) {
 			return asked, resp, err
 		}
@@ -100,8 +100,8 @@ func (s *URLSource) getFollowingRedirects(ctx context.Context, rawURL string) (*
 		u.Host, maxRedirects)
 }
 
-// parseURL parses and checks a URL. The errors do not quote the URL, which may have a password anywhere.
-func (s *URLSource) parseURL(rawURL string) (*url.URL, error) {
+// parseAllowedURL parses and checks a URL. The errors do not quote the URL, which may have a password anywhere.
+func (s *URLSource) parseAllowedURL(rawURL string) (*url.URL, error) {
 	bad := func(why string) (*url.URL, error) {
 		return nil, lifecycle.Invalid.Errorf("the URL %s", why)
 	}
@@ -119,13 +119,13 @@ func (s *URLSource) parseURL(rawURL string) (*url.URL, error) {
 	case u.Scheme != "https" && u.Scheme != "http":
 		return bad("is not https://")
 	}
-	if err := s.cfg.Egress.checkHost(u.Hostname()); err != nil {
+	if err := s.cfg.Egress.checkHostInAllowlist(u.Hostname()); err != nil {
 		return nil, err
 	}
 	return u, nil
 }
 
-func (s *URLSource) sendRequest(ctx context.Context, u *url.URL) (*http.Response, error) {
+func (s *URLSource) sendGetRequest(ctx context.Context, u *url.URL) (*http.Response, error) {
 	bare := *u
 	bare.User = nil
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, bare.String(), nil)
@@ -169,7 +169,7 @@ func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, e
 	if to.Scheme != "https" && (to.Scheme != "http" || from.Scheme != "http") {
 		return refused("away from https")
 	}
-	if err := s.cfg.Egress.checkHost(to.Hostname()); err != nil {
+	if err := s.cfg.Egress.checkHostInAllowlist(to.Hostname()); err != nil {
 		return nil, lifecycle.Denied.Errorf("%s redirects elsewhere: %w", from.Host, err)
 	}
 	to.User, to.Fragment, to.RawFragment = nil, "", ""
@@ -179,10 +179,10 @@ func (s *URLSource) resolveRedirect(from *url.URL, location string) (*url.URL, e
 	return to, nil
 }
 
-// readResponse reads and closes an answer.
-func readResponse(ctx context.Context, resp *http.Response, limit int64) ([]byte, error) {
+// readLimitedResponseBody reads and closes an answer.
+func readLimitedResponseBody(ctx context.Context, resp *http.Response, limit int64) ([]byte, error) {
 	defer func() { _ = resp.Body.Close() }()
-	if err := checkStatus(resp); err != nil {
+	if err := checkHTTPStatusOK(resp); err != nil {
 		return nil, err
 	}
 	body, err := decompressResponse(resp, limit)
@@ -190,24 +190,24 @@ func readResponse(ctx context.Context, resp *http.Response, limit int64) ([]byte
 		return nil, err
 	}
 	data, err := io.ReadAll(io.LimitReader(body, limit+1))
-	if err := checkComplete(ctx, resp, int64(len(data)), limit, err); err != nil {
+	if err := checkBodyComplete(ctx, resp, int64(len(data)), limit, err); err != nil {
 		return nil, err
 	}
 	return data, nil
 }
 
-// copyResponse copies an answer to w, and closes the answer.
-func copyResponse(ctx context.Context, resp *http.Response, w io.Writer, limit int64) error {
+// copyLimitedResponseBody copies an answer to w, and closes the answer.
+func copyLimitedResponseBody(ctx context.Context, resp *http.Response, w io.Writer, limit int64) error {
 	defer func() { _ = resp.Body.Close() }()
-	if err := checkStatus(resp); err != nil {
+	if err := checkHTTPStatusOK(resp); err != nil {
 		return err
 	}
 	n, err := io.Copy(w, io.LimitReader(resp.Body, limit+1))
-	return checkComplete(ctx, resp, n, limit, err)
+	return checkBodyComplete(ctx, resp, n, limit, err)
 }
 
-// checkStatus returns an error for statuses other than 200.
-func checkStatus(resp *http.Response) error {
+// checkHTTPStatusOK returns an error for statuses other than 200.
+func checkHTTPStatusOK(resp *http.Response) error {
 	answered := func(kind lifecycle.Kind, advice string) error {
 		return kind.Errorf("%s answered %d: %s", resp.Request.URL.Host, resp.StatusCode, advice)
 	}
@@ -222,8 +222,8 @@ func checkStatus(resp *http.Response) error {
 	return answered(lifecycle.Unavailable, "check the server")
 }
 
-// checkComplete returns an error unless n bytes, read with the error err, are the complete answer.
-func checkComplete(ctx context.Context, resp *http.Response, n, limit int64, err error) error {
+// checkBodyComplete returns an error unless n bytes, read with the error err, are the complete answer.
+func checkBodyComplete(ctx context.Context, resp *http.Response, n, limit int64, err error) error {
 	switch {
 	case ctx.Err() != nil:
 		// An answer that ends after ctx may be incomplete, even if err is nil: the server may have noticed the closed

@@ -34,7 +34,7 @@ func (s *Server) Warm(ctx context.Context) error {
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for n := range nodes {
-				w.recordError(n, s.warmNode(ctx, n))
+				w.recordError(n, s.precacheNodeConfigs(ctx, n))
 			}
 		})
 	}
@@ -60,16 +60,16 @@ func (s *Server) Warm(ctx context.Context) error {
 	return w.combinedError(op)
 }
 
-// warmNode makes the Ignition config and ZTP script of one node.
-func (s *Server) warmNode(ctx context.Context, n *Node) error {
-	r := newNodeRequest(ctx, n)
+// precacheNodeConfigs makes the Ignition config and ZTP script of one node.
+func (s *Server) precacheNodeConfigs(ctx context.Context, n *Node) error {
+	r := newSimulatedNodeRequest(ctx, n)
 	var errs *multierror.Error
 	if n.Attributes[AttrIgnition] != "" && s.cfg.Ignition != nil {
 		_, _, err := s.buildIgnitionConfig(ctx, r, n)
 		errs = multierror.Append(errs, err)
 	}
 	if script, err := ztpScriptName(n); err == nil && s.cfg.Content != nil {
-		p, err := s.buildTextReply(ctx, r, script, n, nil)
+		p, err := s.buildFileOrTemplateReply(ctx, r, script, n, nil)
 		if err == nil && p.file != nil {
 			err = p.file.Body.Close()
 		}
@@ -92,7 +92,7 @@ func (w *warmErrors) recordError(n *Node, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.n++; w.n <= maxWarmErrors {
-		w.errors = multierror.Append(w.errors, fmt.Errorf("%s: %s", n.Name, errorCause(err)))
+		w.errors = multierror.Append(w.errors, fmt.Errorf("%s: %s", n.Name, errorCauseText(err)))
 	}
 }
 

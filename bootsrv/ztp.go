@@ -13,7 +13,7 @@ func (s *Server) handleZTP(ctx context.Context, r *request) (*reply, error) {
 		return nil, notConfiguredError("ZTP scripts")
 	}
 	node, nodeErr := s.identifyNode(ctx, r)
-	note, err := s.checkGate(ctx, r, node, nodeErr)
+	note, err := s.admitThroughGate(ctx, r, node, nodeErr)
 	if err != nil {
 		return nil, err
 	}
@@ -24,7 +24,7 @@ func (s *Server) handleZTP(ctx context.Context, r *request) (*reply, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, err := s.buildTextReply(ctx, r, name, node, nil)
+	p, err := s.buildFileOrTemplateReply(ctx, r, name, node, nil)
 	if err != nil {
 		return nil, err
 	}

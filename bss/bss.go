@@ -57,9 +57,9 @@ type Patch struct {
 }
 
 // API is the raw interface of the service. Writes are not verified, and concurrent writes can overwrite each other: use [Update]
-// instead. Implementations are safe for concurrent use and pass bsstest.API. Callers may change returned entries.
+// instead. Implementations are safe for concurrent use and pass bsstest.Run. Callers may change returned entries.
 type API interface {
-	// Get returns the entry of host (an xname or "Global"), or a NotFound error. A name that [CheckHost] refuses is
+	// Get returns the entry of host (an xname or "Global"), or a NotFound error. A name that [CheckHostName] refuses is
 	// Invalid.
 	Get(ctx context.Context, host string) (Entry, error)
 	// Patch changes parts of the entry of p.Host, or returns a NotFound error. Unknown means that the answer was lost, so that
@@ -67,9 +67,9 @@ type API interface {
 	Patch(ctx context.Context, p Patch) error
 	// Put creates or replaces a whole entry; fields that are empty in e are deleted. An e without exactly one host is Invalid.
 	Put(ctx context.Context, e Entry) error
-	// LastFetch returns when host last fetched the endpoint ([BootScript], [UserData]), in Unix seconds; 0 means never. Another
+	// LastFetchTime returns when host last fetched the endpoint ([BootScript], [UserData]), in Unix seconds; 0 means never. Another
 	// endpoint is Invalid.
-	LastFetch(ctx context.Context, host, endpoint string) (int64, error)
+	LastFetchTime(ctx context.Context, host, endpoint string) (int64, error)
 }
 
 // Locker is an optional second interface of an [API]. [Update] holds a host's lock while it changes the entry, so that updates in
@@ -84,10 +84,10 @@ var (
 	nodeXNamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 )
 
-// CheckHost returns an Invalid error unless host names exactly one entry. For example, the service reads "a,b" as two names.
-func CheckHost(host string) error {
+// CheckHostName returns an Invalid error unless host names exactly one entry. For example, the service reads "a,b" as two names.
+func CheckHostName(host string) error {
 	if hostNamePattern.MatchString(host) {
 		return nil
 	}
-	return lifecycle.OpErrorf(lifecycle.Invalid, "bss.CheckHost", "%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s", host, Global)
+	return lifecycle.OpErrorf(lifecycle.Invalid, "bss.CheckHostName", "%q is not the name of an entry: want an xname such as x3000c0s7b0n0, or %s", host, Global)
 }

@@ -46,9 +46,9 @@ func New(cfg Config) *Client {
 	})}
 }
 
-// hostForError returns host if it is a valid name, and otherwise "", so that arbitrary text cannot garble the prefix of an error.
-func hostForError(host string) string {
-	if CheckHost(host) != nil {
+// validHostOrEmpty returns host if it is a valid name, and otherwise "", so that arbitrary text cannot garble the prefix of an error.
+func validHostOrEmpty(host string) string {
+	if CheckHostName(host) != nil {
 		return ""
 	}
 	return host
@@ -59,11 +59,11 @@ const bootParametersPath = "/boot/v1/bootparameters"
 // Get returns the entry of host, or a NotFound error (GET /boot/v1/bootparameters?name=).
 func (c *Client) Get(ctx context.Context, host string) (Entry, error) {
 	e, err := c.getEntry(ctx, host)
-	return e, lifecycle.Wrap(err, "bss.Get", hostForError(host))
+	return e, lifecycle.Wrap(err, "bss.Get", validHostOrEmpty(host))
 }
 
 func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
-	if err := CheckHost(host); err != nil {
+	if err := CheckHostName(host); err != nil {
 		return Entry{}, err
 	}
 	var entries []Entry
@@ -83,11 +83,11 @@ func (c *Client) getEntry(ctx context.Context, host string) (Entry, error) {
 // Patch changes parts of the entry of p.Host, or returns a NotFound error (PATCH /boot/v1/bootparameters). The request is sent
 // once.
 func (c *Client) Patch(ctx context.Context, p Patch) error {
-	return lifecycle.Wrap(c.patchEntry(ctx, p), "bss.Patch", hostForError(p.Host))
+	return lifecycle.Wrap(c.patchEntry(ctx, p), "bss.Patch", validHostOrEmpty(p.Host))
 }
 
 func (c *Client) patchEntry(ctx context.Context, p Patch) error {
-	if err := CheckHost(p.Host); err != nil {
+	if err := CheckHostName(p.Host); err != nil {
 		return err
 	}
 	body := struct {
@@ -108,7 +108,7 @@ func (c *Client) Put(ctx context.Context, e Entry) error {
 	if len(e.Hosts) > 0 {
 		host = e.Hosts[0]
 	}
-	return lifecycle.Wrap(c.putEntry(ctx, e), "bss.Put", hostForError(host))
+	return lifecycle.Wrap(c.putEntry(ctx, e), "bss.Put", validHostOrEmpty(host))
 }
 
 func (c *Client) putEntry(ctx context.Context, e Entry) error {
@@ -116,7 +116,7 @@ func (c *Client) putEntry(ctx context.Context, e Entry) error {
 	if len(e.Hosts) != 1 {
 		return lifecycle.Invalid.Errorf("the entry has %d hosts: give exactly one", len(e.Hosts))
 	}
-	if err := CheckHost(e.Hosts[0]); err != nil {
+	if err := CheckHostName(e.Hosts[0]); err != nil {
 		return err
 	}
 	_, err := c.http.Do(ctx, httpx.Request{Method: http.MethodPut, Path: bootParametersPath, JSON: e}, nil)
@@ -127,14 +127,14 @@ func (c *Client) putEntry(ctx context.Context, e Entry) error {
 	return err
 }
 
-// LastFetch returns when host last fetched the endpoint, in Unix seconds; 0 means never (GET /boot/v1/endpoint-history).
-func (c *Client) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
-	at, err := c.lastFetch(ctx, host, endpoint)
-	return at, lifecycle.Wrap(err, "bss.LastFetch", hostForError(host))
+// LastFetchTime returns when host last fetched the endpoint, in Unix seconds; 0 means never (GET /boot/v1/endpoint-history).
+func (c *Client) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
+	at, err := c.readLastFetchTime(ctx, host, endpoint)
+	return at, lifecycle.Wrap(err, "bss.LastFetch", validHostOrEmpty(host))
 }
 
-func (c *Client) lastFetch(ctx context.Context, host, endpoint string) (int64, error) {
-	if err := CheckHost(host); err != nil {
+func (c *Client) readLastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
+	if err := CheckHostName(host); err != nil {
 		return 0, err
 	}
 	// For another endpoint the service answers [], which would mean "never".

@@ -35,7 +35,7 @@ func TestConformance(t *testing.T) {
 		})
 	}
 	runInSynctest(t, "all", func(t *testing.T) {
-		bsstest.API(t, func(bsstest.TB) bss.API { return newFakeService() })
+		bsstest.Run(t, func(bsstest.TB) bss.API { return newFakeService() })
 	})
 }
 
@@ -142,7 +142,7 @@ func TestClientErrorKinds(t *testing.T) {
 	}
 	put := func(ctx context.Context, c *bss.Client) error { return c.Put(ctx, bss.Entry{Hosts: []string{xname}}) }
 	fetch := func(ctx context.Context, c *bss.Client) error {
-		_, err := c.LastFetch(ctx, xname, bss.BootScript)
+		_, err := c.LastFetchTime(ctx, xname, bss.BootScript)
 		return err
 	}
 	body := func(status int, kind, text string) http.HandlerFunc {
@@ -195,7 +195,7 @@ func TestClientValidatesBeforeSending(t *testing.T) {
 	require.NotContains(t, err.Error(), "\n")
 	require.ErrorIs(t, c.Patch(t.Context(), bss.Patch{Host: "a,b"}), lifecycle.Invalid)
 	require.ErrorIs(t, c.Put(t.Context(), bss.Entry{MACs: []string{"98:03:9b:bb:a9:94"}, Kernel: "k"}), lifecycle.Invalid)
-	_, err = c.LastFetch(t.Context(), xname, "zzz")
+	_, err = c.LastFetchTime(t.Context(), xname, "zzz")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	_, err = bss.New(bss.Config{}).Get(t.Context(), xname)
 	require.ErrorIs(t, err, lifecycle.Invalid)

@@ -12,36 +12,36 @@ import (
 // maxDepth limits the number of names in a dotted key; real keys have three.
 const maxDepth = 32
 
-// GetMeta returns the value of a dotted key ("ntp.config.confpath") in e's meta-data.
-func GetMeta(e Entry, dotted string) (any, bool) {
+// GetMetaData returns the value of a dotted key ("ntp.config.confpath") in e's meta-data.
+func GetMetaData(e Entry, dotted string) (any, bool) {
 	return lookupDottedKey(e.CloudInit.MetaData, dotted)
 }
 
-// GetUser returns the value of a dotted key in e's user-data.
-func GetUser(e Entry, dotted string) (any, bool) {
+// GetUserData returns the value of a dotted key in e's user-data.
+func GetUserData(e Entry, dotted string) (any, bool) {
 	return lookupDottedKey(e.CloudInit.UserData, dotted)
 }
 
-// SetMeta sets a dotted key in e's meta-data, and creates missing parent objects. To change an element of an array, replace the
+// SetMetaData sets a dotted key in e's meta-data, and creates missing parent objects. To change an element of an array, replace the
 // whole array. Names that contain a dot cannot be set. A malformed key, a parent that is not an object, and a value that is not
 // valid JSON or contains null are Invalid: the service does not store null.
-func SetMeta(e *Entry, dotted string, value any) error {
-	return setDottedKey("bss.SetMeta", &e.CloudInit.MetaData, dotted, value)
+func SetMetaData(e *Entry, dotted string, value any) error {
+	return setDottedKey("bss.SetMetaData", &e.CloudInit.MetaData, dotted, value)
 }
 
-// SetUser sets a dotted key in e's user-data, as [SetMeta] does for meta-data.
-func SetUser(e *Entry, dotted string, value any) error {
-	return setDottedKey("bss.SetUser", &e.CloudInit.UserData, dotted, value)
+// SetUserData sets a dotted key in e's user-data, as [SetMetaData] does for meta-data.
+func SetUserData(e *Entry, dotted string, value any) error {
+	return setDottedKey("bss.SetUserData", &e.CloudInit.UserData, dotted, value)
 }
 
-// DeleteMeta deletes a dotted key from e's meta-data. A missing key is no error; a malformed key is Invalid.
-func DeleteMeta(e *Entry, dotted string) error {
-	return deleteDottedKey("bss.DeleteMeta", e.CloudInit.MetaData, dotted)
+// DeleteMetaData deletes a dotted key from e's meta-data. A missing key is no error; a malformed key is Invalid.
+func DeleteMetaData(e *Entry, dotted string) error {
+	return deleteDottedKey("bss.DeleteMetaData", e.CloudInit.MetaData, dotted)
 }
 
-// DeleteUser deletes a dotted key from e's user-data, as [DeleteMeta] does for meta-data.
-func DeleteUser(e *Entry, dotted string) error {
-	return deleteDottedKey("bss.DeleteUser", e.CloudInit.UserData, dotted)
+// DeleteUserData deletes a dotted key from e's user-data, as [DeleteMetaData] does for meta-data.
+func DeleteUserData(e *Entry, dotted string) error {
+	return deleteDottedKey("bss.DeleteUserData", e.CloudInit.UserData, dotted)
 }
 
 func splitDottedKey(op, dotted string) ([]string, error) {

@@ -14,22 +14,22 @@ import (
 
 func TestSetMeta(t *testing.T) {
 	var e bss.Entry
-	require.NoError(t, bss.SetMeta(&e, "a.b.c", 1))
-	require.NoError(t, bss.SetMeta(&e, "a.b.d", map[string]string{"x": "y"}))
-	require.NoError(t, bss.SetMeta(&e, "a.b.d.z", []string{"q"}), "what was set can be entered")
-	require.NoError(t, bss.SetUser(&e, "hostname", "ncn-w001"))
+	require.NoError(t, bss.SetMetaData(&e, "a.b.c", 1))
+	require.NoError(t, bss.SetMetaData(&e, "a.b.d", map[string]string{"x": "y"}))
+	require.NoError(t, bss.SetMetaData(&e, "a.b.d.z", []string{"q"}), "what was set can be entered")
+	require.NoError(t, bss.SetUserData(&e, "hostname", "ncn-w001"))
 	want := bss.CloudInit{
 		MetaData: map[string]any{"a": map[string]any{"b": map[string]any{"c": json.Number("1"), "d": map[string]any{"x": "y", "z": []any{"q"}}}}},
 		UserData: map[string]any{"hostname": "ncn-w001"},
 	}
 	require.Empty(t, cmp.Diff(want, e.CloudInit))
-	require.NoError(t, bss.DeleteMeta(&e, "a.b"))
-	require.NoError(t, bss.DeleteMeta(&e, "a.b.c"), "absent is no error")
-	require.NoError(t, bss.DeleteMeta(&e, "x.y.z"))
-	require.NoError(t, bss.DeleteUser(&e, "hostname.x"))
-	require.NoError(t, bss.DeleteUser(&e, "hostname"))
+	require.NoError(t, bss.DeleteMetaData(&e, "a.b"))
+	require.NoError(t, bss.DeleteMetaData(&e, "a.b.c"), "absent is no error")
+	require.NoError(t, bss.DeleteMetaData(&e, "x.y.z"))
+	require.NoError(t, bss.DeleteUserData(&e, "hostname.x"))
+	require.NoError(t, bss.DeleteUserData(&e, "hostname"))
 	require.Empty(t, cmp.Diff(bss.CloudInit{MetaData: map[string]any{"a": map[string]any{}}, UserData: map[string]any{}}, e.CloudInit))
-	_, ok := bss.GetUser(e, "hostname")
+	_, ok := bss.GetUserData(e, "hostname")
 	require.False(t, ok)
 }
 
@@ -54,12 +54,12 @@ func TestSetMetaRefuses(t *testing.T) {
 			e := newWorkerEntry()
 			e.CloudInit.MetaData["list"] = []any{"x"}
 			before := len(e.CloudInit.MetaData)
-			require.ErrorIs(t, bss.SetMeta(&e, tc.key, tc.value), lifecycle.Invalid)
+			require.ErrorIs(t, bss.SetMetaData(&e, tc.key, tc.value), lifecycle.Invalid)
 			require.Len(t, e.CloudInit.MetaData, before)
 		})
 	}
 	var e bss.Entry
-	require.ErrorIs(t, bss.DeleteMeta(&e, "a..b"), lifecycle.Invalid)
+	require.ErrorIs(t, bss.DeleteMetaData(&e, "a..b"), lifecycle.Invalid)
 }
 
 func FuzzDottedKeys(f *testing.F) {
@@ -73,22 +73,22 @@ func FuzzDottedKeys(f *testing.F) {
 		}
 		e = copyEntry(e)
 		before := copyEntry(e)
-		if err := bss.SetMeta(&e, key, value); err != nil {
+		if err := bss.SetMetaData(&e, key, value); err != nil {
 			if diff := cmp.Diff(before, copyEntry(e)); diff != "" {
-				t.Fatalf("a refused SetMeta changed something: %s", diff)
+				t.Fatalf("a refused SetMetaData changed something: %s", diff)
 			}
 			return
 		}
-		if got, ok := bss.GetMeta(e, key); !ok || got != any(strings.ToValidUTF8(value, "\ufffd")) {
+		if got, ok := bss.GetMetaData(e, key); !ok || got != any(strings.ToValidUTF8(value, "\ufffd")) {
 			if strings.ToValidUTF8(value, "") == value {
 				t.Fatalf("set %q to %q, got %v", key, value, got)
 			}
 		}
-		if err := bss.DeleteMeta(&e, key); err != nil {
+		if err := bss.DeleteMetaData(&e, key); err != nil {
 			t.Fatal(err)
 		}
-		if _, ok := bss.GetMeta(e, key); ok {
-			t.Fatalf("%q is there after DeleteMeta", key)
+		if _, ok := bss.GetMetaData(e, key); ok {
+			t.Fatalf("%q is there after DeleteMetaData", key)
 		}
 	})
 }

@@ -36,7 +36,7 @@ func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 		if f.before == f.after {
 			continue
 		}
-		if err := checkScalar(host, f.name, f.before, f.after); err != nil {
+		if err := checkStringFieldChange(host, f.name, f.before, f.after); err != nil {
 			return p, nil, err
 		}
 		*f.to = f.after
@@ -46,7 +46,7 @@ func diffEntries(host string, before, after Entry) (Patch, []string, error) {
 	return p, append(names, changed...), err
 }
 
-func checkScalar(host, name, before, after string) error {
+func checkStringFieldChange(host, name, before, after string) error {
 	// Check only changed values: a bad old value must not prevent disarming a node.
 	unfit := func(s string) bool { return !utf8.ValidString(s) || strings.ContainsFunc(s, unicode.IsControl) }
 	switch {
@@ -127,7 +127,7 @@ func equalJSON(a, b any) bool {
 	switch a := a.(type) {
 	case json.Number:
 		b, ok := b.(json.Number)
-		return ok && sameNumber(a, b)
+		return ok && equalJSONNumbers(a, b)
 	case map[string]any:
 		b, ok := b.(map[string]any)
 		return ok && maps.EqualFunc(a, b, equalJSON)
@@ -142,8 +142,8 @@ func equalJSON(a, b any) bool {
 	return a == b
 }
 
-// sameNumber treats 1.0 and 1 as equal, because the service may rewrite numbers, but not a large integer and its rounded value.
-func sameNumber(a, b json.Number) bool {
+// equalJSONNumbers treats 1.0 and 1 as equal, because the service may rewrite numbers, but not a large integer and its rounded value.
+func equalJSONNumbers(a, b json.Number) bool {
 	if a == b {
 		return true
 	}

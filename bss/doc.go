@@ -3,10 +3,10 @@
 //
 //	svc := bss.New(bss.Config{URL: "https://api-gw-service-nmn.local/apis/bss", HTTP: client, Tokens: tokens})
 //
-//	err := bss.Disarm(ctx, svc, "x3000c0s7b0n0")                  // metal.no-wipe=1, written and read back
+//	err := bss.DisarmDiskWipe(ctx, svc, "x3000c0s7b0n0")                  // metal.no-wipe=1, written and read back
 //
 //	err = bss.Update(ctx, svc, bss.Global, func(e *bss.Entry) error {
-//		return bss.SetMeta(e, "first-master-hostname", "ncn-m002")
+//		return bss.SetMetaData(e, "first-master-hostname", "ncn-m002")
 //	})
 //
 //	img := bss.Image{Path: "ncn-images/k8s", Version: "0.1.110"}
@@ -20,8 +20,8 @@
 // Some versions of OpenCHAMI/bss drop cloud-init data on PUT: after Put, read the entry back. Some answer the PATCH of an existing
 // entry with 404 or 400: the error of [Update] says so. Package bsstest shows what a service supports.
 //
-// A kernel command line without metal.no-wipe erases the node's disks at its next boot; see [IsArmed].
+// A kernel command line without metal.no-wipe erases the node's disks at its next boot; see [IsDiskWipeArmed].
 //
-// [Params] edits a kernel command line and keeps the rest unchanged, [SetMeta] and [SetUser] edit cloud-init data, [Client] is
+// [Params] edits a kernel command line and keeps the rest unchanged, [SetMetaData] and [SetUserData] edit cloud-init data, [Client] is
 // the HTTP client, and package bsstest tests implementations of [API].
 package bss

@@ -14,28 +14,28 @@ func newExampleService() bss.API { return newFakeService(newWorkerEntry()) }
 func ExampleUpdate() {
 	ctx, svc := context.Background(), newExampleService()
 	err := bss.Update(ctx, svc, "x3000c0s7b0n0", func(e *bss.Entry) error {
-		if err := bss.DeleteMeta(e, "nested.a"); err != nil {
+		if err := bss.DeleteMetaData(e, "nested.a"); err != nil {
 			return err
 		}
-		return bss.SetMeta(e, "ntp.servers", []string{"ncn-m001"})
+		return bss.SetMetaData(e, "ntp.servers", []string{"ncn-m001"})
 	})
 	fmt.Println(err)
 	e, _ := svc.Get(ctx, "x3000c0s7b0n0")
-	servers, _ := bss.GetMeta(e, "ntp.servers")
+	servers, _ := bss.GetMetaData(e, "ntp.servers")
 	fmt.Println(servers)
 	// Output:
 	// <nil>
 	// [ncn-m001]
 }
 
-func ExampleDisarm() {
+func ExampleDisarmDiskWipe() {
 	ctx, svc := context.Background(), newExampleService()
-	_ = bss.Arm(ctx, svc, "x3000c0s7b0n0") // its next boot would erase its disks
+	_ = bss.ArmDiskWipe(ctx, svc, "x3000c0s7b0n0") // its next boot would erase its disks
 	e, _ := svc.Get(ctx, "x3000c0s7b0n0")
-	fmt.Println("armed:", bss.IsArmed(e))
-	_ = bss.Disarm(ctx, svc, "x3000c0s7b0n0")
+	fmt.Println("armed:", bss.IsDiskWipeArmed(e))
+	_ = bss.DisarmDiskWipe(ctx, svc, "x3000c0s7b0n0")
 	e, _ = svc.Get(ctx, "x3000c0s7b0n0")
-	fmt.Println("armed:", bss.IsArmed(e))
+	fmt.Println("armed:", bss.IsDiskWipeArmed(e))
 	// Output:
 	// armed: true
 	// armed: false

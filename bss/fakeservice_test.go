@@ -87,7 +87,7 @@ func checkContextAndHost(ctx context.Context, host string) error {
 	if err := ctx.Err(); err != nil {
 		return lifecycle.WrapOp(err, "toy")
 	}
-	return bss.CheckHost(host)
+	return bss.CheckHostName(host)
 }
 
 func (t *fakeService) Patch(ctx context.Context, p bss.Patch) error {
@@ -184,7 +184,7 @@ func (t *fakeService) recordFetch(_ context.Context, host, endpoint string) erro
 	return nil
 }
 
-func (t *fakeService) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
+func (t *fakeService) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
 	if err := checkContextAndHost(ctx, host); err != nil {
 		return 0, err
 	}
@@ -233,7 +233,7 @@ func (t *fakeService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, nil)
 	case "GET /apis/bss/boot/v1/endpoint-history":
 		host, endpoint := r.URL.Query().Get("name"), r.URL.Query().Get("endpoint")
-		at, err := t.LastFetch(r.Context(), host, endpoint)
+		at, err := t.LastFetchTime(r.Context(), host, endpoint)
 		if err != nil {
 			writeJSON(w, []any{})
 			return

@@ -52,16 +52,16 @@ func (i Image) Check() error {
 	return nil
 }
 
-// Kernel returns the S3 address of the kernel.
-func (i Image) Kernel() string { return "s3://" + i.Path + "/" + i.Version + "/kernel" }
+// KernelURL returns the S3 address of the kernel.
+func (i Image) KernelURL() string { return "s3://" + i.Path + "/" + i.Version + "/kernel" }
 
-// Initrd returns the S3 address of the initial RAM disk.
-func (i Image) Initrd() string { return "s3://" + i.Path + "/" + i.Version + "/initrd" }
+// InitrdURL returns the S3 address of the initial RAM disk.
+func (i Image) InitrdURL() string { return "s3://" + i.Path + "/" + i.Version + "/initrd" }
 
-// MetalServer returns the value of metal.server for the image. The host of present, the old value, is kept if present is an http
+// MetalServerURL returns the value of metal.server for the image. The host of present, the old value, is kept if present is an http
 // address; present may be empty. In the older form, the command line of a running node has the same value. In the newer form, the
 // service replaces the s3 address by a signed http address with the same path.
-func (i Image) MetalServer(present string) string {
+func (i Image) MetalServerURL(present string) string {
 	if strings.HasPrefix(i.Path, imsPath) {
 		return "s3://" + i.Path + "/" + i.Version + "/rootfs"
 	}
@@ -93,9 +93,9 @@ func SetImage(e *Entry, role lifecycle.Role, img Image) error {
 	}
 	p := ParseParams(e.Params)
 	present, _ := p.Get(metalServer)
-	if err := p.Set(metalServer, img.MetalServer(present)); err != nil {
+	if err := p.Set(metalServer, img.MetalServerURL(present)); err != nil {
 		return lifecycle.WrapOp(err, "bss.SetImage")
 	}
-	e.Params, e.Kernel, e.Initrd = p.String(), img.Kernel(), img.Initrd()
+	e.Params, e.Kernel, e.Initrd = p.String(), img.KernelURL(), img.InitrdURL()
 	return nil
 }

@@ -39,7 +39,7 @@ func TestSetImage(t *testing.T) {
 			require.NoError(t, bss.SetImage(&e, tc.role, tc.image))
 			require.Equal(t, bss.Entry{Params: tc.want, Kernel: tc.kernel, Initrd: tc.initrd}, e)
 			now, _ := bss.ParseParams(e.Params).Get("metal.server")
-			require.Equal(t, tc.image.MetalServer(present), now)
+			require.Equal(t, tc.image.MetalServerURL(present), now)
 		})
 	}
 }

@@ -17,7 +17,7 @@ type HostLocks struct {
 // Lock waits until the lock of host is free. When ctx ends first, the error is Canceled or Timeout.
 func (l *HostLocks) Lock(ctx context.Context, host string) (unlock func(), err error) {
 	// Use a channel instead of a mutex, because waiting for it can end with ctx.
-	ch := l.lockChannel(host)
+	ch := l.channelForHost(host)
 	unlock = sync.OnceFunc(func() { <-ch })
 	select {
 	case ch <- struct{}{}:
@@ -33,7 +33,7 @@ func (l *HostLocks) Lock(ctx context.Context, host string) (unlock func(), err e
 	}
 }
 
-func (l *HostLocks) lockChannel(host string) chan struct{} {
+func (l *HostLocks) channelForHost(host string) chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.hosts == nil {

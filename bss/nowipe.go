@@ -8,12 +8,12 @@ import (
 
 const noWipeKey = "metal.no-wipe"
 
-// IsArmed reports whether a node that boots with e erases its disks. The metal modules of dracut do so unless metal.no-wipe is on;
-// its default is off (Cray-HPE/dracut-metal-mdsquash, README, "metal.no-wipe"). IsArmed is false only if metal.no-wipe occurs and
+// IsDiskWipeArmed reports whether a node that boots with e erases its disks. The metal modules of dracut do so unless metal.no-wipe is on;
+// its default is off (Cray-HPE/dracut-metal-mdsquash, README, "metal.no-wipe"). IsDiskWipeArmed is false only if metal.no-wipe occurs and
 // is "1" each time. With different values it is true, because readers of the command line disagree about which occurrence counts.
-// IsArmed is meaningless for nodes that boot without those modules.
-func IsArmed(e Entry) bool {
-	values := ParseParams(e.Params).All(noWipeKey)
+// IsDiskWipeArmed is meaningless for nodes that boot without those modules.
+func IsDiskWipeArmed(e Entry) bool {
+	values := ParseParams(e.Params).Values(noWipeKey)
 	for _, v := range values {
 		if v != "1" {
 			return true
@@ -22,18 +22,18 @@ func IsArmed(e Entry) bool {
 	return len(values) == 0
 }
 
-// Arm sets metal.no-wipe=0 for the node with that xname: its next boot erases its disks, on a storage node the data of its OSDs
-// too. After Arm, call [Disarm] on every outcome.
+// ArmDiskWipe sets metal.no-wipe=0 for the node with that xname: its next boot erases its disks, on a storage node the data of its OSDs
+// too. After Arm, call [DisarmDiskWipe] on every outcome.
 //
 // After the write, the key occurs exactly once, and the entry is read back. Errors are those of [Update]. An argument that is not
 // the xname of a node is Invalid.
-func Arm(ctx context.Context, api API, xname string, opts ...Option) error {
-	return setNoWipe(ctx, "bss.Arm", api, xname, "0", opts)
+func ArmDiskWipe(ctx context.Context, api API, xname string, opts ...Option) error {
+	return setNoWipe(ctx, "bss.ArmDiskWipe", api, xname, "0", opts)
 }
 
-// Disarm sets metal.no-wipe=1 for the node with that xname: its next boot leaves its disks alone. See [Arm].
-func Disarm(ctx context.Context, api API, xname string, opts ...Option) error {
-	return setNoWipe(ctx, "bss.Disarm", api, xname, "1", opts)
+// DisarmDiskWipe sets metal.no-wipe=1 for the node with that xname: its next boot leaves its disks alone. See [ArmDiskWipe].
+func DisarmDiskWipe(ctx context.Context, api API, xname string, opts ...Option) error {
+	return setNoWipe(ctx, "bss.DisarmDiskWipe", api, xname, "1", opts)
 }
 
 func setNoWipe(ctx context.Context, op string, api API, xname, value string, opts []Option) error {

@@ -28,7 +28,7 @@ func TestI7Armed(t *testing.T) {
 		"metal.no-wipe2=1 xmetal.no-wipe=1": true,
 		"metal_no_wipe=1":                   true,
 	} {
-		require.Equal(t, armed, bss.IsArmed(bss.Entry{Params: line}), line)
+		require.Equal(t, armed, bss.IsDiskWipeArmed(bss.Entry{Params: line}), line)
 	}
 }
 
@@ -43,7 +43,7 @@ func TestI7ArmAndDisarmWriteOnce(t *testing.T) {
 			for _, op := range []struct {
 				do   func(context.Context, bss.API, string, ...bss.Option) error
 				want string
-			}{{bss.Arm, tc.armed}, {bss.Disarm, tc.disarmed}} {
+			}{{bss.ArmDiskWipe, tc.armed}, {bss.DisarmDiskWipe, tc.disarmed}} {
 				e := newWorkerEntry()
 				e.Params = tc.before
 				api := newFakeService(e)
@@ -64,28 +64,28 @@ func TestDisarmIsReadBack(t *testing.T) {
 		e.Params = "metal.no-wipe=0"
 		api := newFakeService(e)
 		api.lose = 3
-		require.NoError(t, bss.Disarm(t.Context(), api, xname))
-		require.False(t, bss.IsArmed(api.storedEntry(xname)))
+		require.NoError(t, bss.DisarmDiskWipe(t.Context(), api, xname))
+		require.False(t, bss.IsDiskWipeArmed(api.storedEntry(xname)))
 		api.lose = 100
-		require.ErrorIs(t, bss.Arm(t.Context(), api, xname), lifecycle.Conflict)
-		require.False(t, bss.IsArmed(api.storedEntry(xname)))
+		require.ErrorIs(t, bss.ArmDiskWipe(t.Context(), api, xname), lifecycle.Conflict)
+		require.False(t, bss.IsDiskWipeArmed(api.storedEntry(xname)))
 	})
 }
 
 func TestArmRefusesInvalidHost(t *testing.T) {
 	api := newFakeService(bss.Entry{Hosts: []string{bss.Global}, Params: "metal.no-wipe=1"}, bss.Entry{Hosts: []string{"Default"}})
 	for _, name := range []string{bss.Global, "Default", "", "ncn-w001", "x3000c0s7b0", xname + "," + xname} {
-		require.ErrorIs(t, bss.Arm(t.Context(), api, name), lifecycle.Invalid, name)
-		require.ErrorIs(t, bss.Disarm(t.Context(), api, name), lifecycle.Invalid, name)
+		require.ErrorIs(t, bss.ArmDiskWipe(t.Context(), api, name), lifecycle.Invalid, name)
+		require.ErrorIs(t, bss.DisarmDiskWipe(t.Context(), api, name), lifecycle.Invalid, name)
 	}
 	require.Empty(t, api.writes)
-	require.ErrorIs(t, bss.Arm(t.Context(), api, xname), lifecycle.NotFound)
+	require.ErrorIs(t, bss.ArmDiskWipe(t.Context(), api, xname), lifecycle.NotFound)
 }
 
 func TestDisarmWorksOnALineWithControlCharacters(t *testing.T) {
 	e := newWorkerEntry()
 	e.Params = "a metal.no-wipe=0\n"
 	api := newFakeService(e)
-	require.NoError(t, bss.Disarm(t.Context(), api, xname))
+	require.NoError(t, bss.DisarmDiskWipe(t.Context(), api, xname))
 	require.Equal(t, "a metal.no-wipe=1\n", api.storedEntry(xname).Params)
 }

@@ -17,11 +17,11 @@ import (
 // The zero Params is the empty command line. A copy is independent of its original. A Params is not safe for concurrent
 // use while it is edited.
 type Params struct {
-	words []word
+	words []kernelParam
 	tail  string // white space after the last word
 }
 
-type word struct {
+type kernelParam struct {
 	lead string // white space before the word
 	text string // as written, quotes included
 }
@@ -38,14 +38,14 @@ func ParseParams(line string) Params {
 			p.tail = lead
 			break
 		}
-		n := wordLen(rest)
-		p.words = append(p.words, word{lead, rest[:n]})
+		n := firstParamLen(rest)
+		p.words = append(p.words, kernelParam{lead, rest[:n]})
 		line = rest[n:]
 	}
 	return p
 }
 
-func wordLen(s string) int {
+func firstParamLen(s string) int {
 	quoted := false
 	for i := range len(s) {
 		switch {
@@ -70,7 +70,7 @@ func (p Params) String() string {
 }
 
 // splitKeyValue returns key and value without the quotes around them: a="b c" and "a=b c" mean the same to the kernel.
-func (w word) splitKeyValue() (key, value string) {
+func (w kernelParam) splitKeyValue() (key, value string) {
 	text := w.text
 	if strings.HasPrefix(text, `"`) {
 		text = strings.TrimSuffix(text[1:], `"`)
@@ -82,22 +82,22 @@ func (w word) splitKeyValue() (key, value string) {
 	return key, value
 }
 
-func (w word) hasKey(key string) bool {
+func (w kernelParam) hasKey(key string) bool {
 	k, _ := w.splitKeyValue()
 	return k == key
 }
 
 // Get returns the value of the last occurrence of key, which is the one that most programs use. A bare flag has the value "".
 func (p Params) Get(key string) (value string, ok bool) {
-	all := p.All(key)
+	all := p.Values(key)
 	if len(all) == 0 {
 		return "", false
 	}
 	return all[len(all)-1], true
 }
 
-// All returns the values of every occurrence of key, in order.
-func (p Params) All(key string) []string {
+// Values returns the values of every occurrence of key, in order.
+func (p Params) Values(key string) []string {
 	var values []string
 	for _, w := range p.words {
 		if k, v := w.splitKeyValue(); k == key {
@@ -109,7 +109,7 @@ func (p Params) All(key string) []string {
 
 // Has reports whether key occurs, with a value or bare.
 func (p Params) Has(key string) bool {
-	return slices.ContainsFunc(p.words, func(w word) bool { return w.hasKey(key) })
+	return slices.ContainsFunc(p.words, func(w kernelParam) bool { return w.hasKey(key) })
 }
 
 // Set replaces the first occurrence of key by key=value and removes the others, or appends key=value. A value with blanks must be
@@ -119,7 +119,7 @@ func (p *Params) Set(key, value string) error {
 	if err := p.validateParam("bss.Params.Set", key, value); err != nil {
 		return err
 	}
-	first := slices.IndexFunc(p.words, func(w word) bool { return w.hasKey(key) })
+	first := slices.IndexFunc(p.words, func(w kernelParam) bool { return w.hasKey(key) })
 	if first < 0 {
 		p.appendWord(key + "=" + value)
 		return nil
@@ -160,13 +160,13 @@ func (p *Params) appendWord(text string) {
 	if lead == "" && len(p.words) > 0 {
 		lead = " "
 	}
-	p.words = append(slices.Clip(p.words), word{lead, text})
+	p.words = append(slices.Clip(p.words), kernelParam{lead, text})
 	p.tail = ""
 }
 
 // Remove removes every occurrence of key, and reports whether there was one.
 func (p *Params) Remove(key string) bool {
-	var words []word
+	var words []kernelParam
 	for _, w := range p.words {
 		if !w.hasKey(key) {
 			words = append(words, w)
@@ -188,7 +188,7 @@ func (p *Params) validateParam(op, key, value string) error {
 	switch {
 	case !paramKeyPattern.MatchString(key):
 		return lifecycle.OpErrorf(lifecycle.Invalid, op, "%q cannot be a key on a kernel command line: want letters, digits and _.:,@/+-", key)
-	case !isValidValue(value):
+	case !isValidParamValue(value):
 		return lifecycle.OpErrorf(lifecycle.Invalid, op,
 			"the value of %s does not fit on a kernel command line: no control characters, and blanks only inside one pair of double quotes", key)
 	case !p.hasBalancedQuotes():
@@ -197,7 +197,7 @@ func (p *Params) validateParam(op, key, value string) error {
 	return nil
 }
 
-func isValidValue(value string) bool {
+func isValidParamValue(value string) bool {
 	inner, quoted := strings.CutPrefix(value, `"`)
 	if quoted {
 		var closed bool

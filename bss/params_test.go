@@ -58,7 +58,7 @@ func TestParamsEdits(t *testing.T) {
 
 func TestParamsReads(t *testing.T) {
 	p := bss.ParseParams(`ip=a ip=b rd.luks root=live:LABEL=X q="b c" "r=d e" ip`)
-	require.Equal(t, []string{"a", "b", ""}, p.All("ip"))
+	require.Equal(t, []string{"a", "b", ""}, p.Values("ip"))
 	for key, want := range map[string]string{"rd.luks": "", "root": "live:LABEL=X", "q": "b c", "r": "d e", "ip": ""} {
 		got, ok := p.Get(key)
 		require.True(t, ok, key)
@@ -166,7 +166,7 @@ func FuzzParams(f *testing.F) {
 		}
 		again := bss.ParseParams(p.String())
 		plain := strings.TrimSuffix(strings.TrimPrefix(value, `"`), `"`)
-		if diff := cmp.Diff([]string{plain}, again.All(key)); diff != "" {
+		if diff := cmp.Diff([]string{plain}, again.Values(key)); diff != "" {
 			t.Fatalf("Set(%q, %q) on %q gave %q: %s", key, value, line, p.String(), diff)
 		}
 		again.Remove(key)

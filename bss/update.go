@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Option changes how [Update], [Arm] and [Disarm] work.
+// Option changes how [Update], [ArmDiskWipe] and [DisarmDiskWipe] work.
 type Option func(*updater)
 
 // WithAttempts limits how often the write is sent; the default is 8. Less than 1 is Invalid.
@@ -49,7 +49,7 @@ func Update(ctx context.Context, api API, host string, edit func(*Entry) error, 
 				return err
 			}
 		}
-		done, err := u.tryUpdate(ctx)
+		done, err := u.patchOnceAndVerify(ctx)
 		if done || err != nil {
 			return err
 		}
@@ -77,16 +77,16 @@ func (u *updater) validate() error {
 	case u.edit == nil || u.jitter == nil || u.attempts < 1:
 		return u.errorf(lifecycle.Invalid, "edit is nil, or the number of attempts is less than 1: correct the call")
 	}
-	return lifecycle.WrapOp(CheckHost(u.host), "bss.Update")
+	return lifecycle.WrapOp(CheckHostName(u.host), "bss.Update")
 }
 
 func (u *updater) errorf(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.Errorf(kind, "bss.Update", u.host, format, args...)
 }
 
-// tryUpdate reads the entry, writes what still differs, and reads again after settleTime. If done is false and err is nil, the caller
+// patchOnceAndVerify reads the entry, writes what still differs, and reads again after settleTime. If done is false and err is nil, the caller
 // tries again.
-func (u *updater) tryUpdate(ctx context.Context) (done bool, err error) {
+func (u *updater) patchOnceAndVerify(ctx context.Context) (done bool, err error) {
 	if l, ok := u.api.(Locker); ok {
 		unlock, err := l.Lock(ctx, u.host)
 		if err != nil {
@@ -127,7 +127,7 @@ func (u *updater) readAndDiff(ctx context.Context) (Patch, error) {
 	if err != nil {
 		return Patch{}, err
 	}
-	if err := normalizeEntry(&before); err != nil {
+	if err := normalizeCloudInit(&before); err != nil {
 		return Patch{}, u.errorf(lifecycle.Internal, "the entry cannot be copied: %w", err)
 	}
 	u.unverified = false
@@ -135,7 +135,7 @@ func (u *updater) readAndDiff(ctx context.Context) (Patch, error) {
 	if err := u.edit(&after); err != nil {
 		return Patch{}, err
 	}
-	if err := normalizeEntry(&after); err != nil {
+	if err := normalizeCloudInit(&after); err != nil {
 		return Patch{}, u.errorf(lifecycle.Invalid, "cloud-init cannot be written as JSON: %w", err)
 	}
 	patch, names, err := diffEntries(u.host, before, after)
@@ -212,8 +212,8 @@ func (u *updater) sleepOrCancel(ctx context.Context, d time.Duration, why string
 	return u.errorf(kind, "stopped while waiting %s: %w", why, ctx.Err())
 }
 
-// normalizeEntry replaces e's cloud-init data by a decoded copy, so that two entries can be compared.
-func normalizeEntry(e *Entry) error {
+// normalizeCloudInit replaces e's cloud-init data by a decoded copy, so that two entries can be compared.
+func normalizeCloudInit(e *Entry) error {
 	for _, m := range []*map[string]any{&e.CloudInit.MetaData, &e.CloudInit.UserData} {
 		if *m == nil {
 			continue
@@ -232,12 +232,12 @@ func cloneEntry(e Entry) Entry {
 	e.Hosts = slices.Clone(e.Hosts)
 	e.MACs = slices.Clone(e.MACs)
 	e.NIDs = slices.Clone(e.NIDs)
-	e.CloudInit.MetaData, _ = cloneValue(e.CloudInit.MetaData).(map[string]any)
-	e.CloudInit.UserData, _ = cloneValue(e.CloudInit.UserData).(map[string]any)
+	e.CloudInit.MetaData, _ = cloneJSONValue(e.CloudInit.MetaData).(map[string]any)
+	e.CloudInit.UserData, _ = cloneJSONValue(e.CloudInit.UserData).(map[string]any)
 	return e
 }
 
-func cloneValue(v any) any {
+func cloneJSONValue(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		if v == nil {
@@ -245,13 +245,13 @@ func cloneValue(v any) any {
 		}
 		m := make(map[string]any, len(v))
 		for key, member := range v {
-			m[key] = cloneValue(member)
+			m[key] = cloneJSONValue(member)
 		}
 		return m
 	case []any:
 		s := make([]any, len(v))
 		for i, element := range v {
-			s[i] = cloneValue(element)
+			s[i] = cloneJSONValue(element)
 		}
 		return s
 	}

@@ -23,7 +23,7 @@ func runInSynctest(t *testing.T, name string, f func(t *testing.T)) {
 }
 
 func setMeta(key string, value any) func(*bss.Entry) error {
-	return func(e *bss.Entry) error { return bss.SetMeta(e, key, value) }
+	return func(e *bss.Entry) error { return bss.SetMetaData(e, key, value) }
 }
 
 func TestUpdateSendsOnlyWhatChanged(t *testing.T) {
@@ -38,11 +38,11 @@ func TestUpdateSendsOnlyWhatChanged(t *testing.T) {
 		{"kernel", func(e *bss.Entry) error { e.Kernel = "k"; return nil }, []bss.Patch{{Host: xname, Kernel: "k"}}},
 		{"params", func(e *bss.Entry) error { e.Params = "p=1"; return nil }, []bss.Patch{{Host: xname, Params: "p=1"}}},
 		{"deep", setMeta("nested.b", "3"), []bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"nested":{"b":"3"}}}`)}}},
-		{"delete", func(e *bss.Entry) error { return bss.DeleteMeta(e, "nested.b") },
+		{"delete", func(e *bss.Entry) error { return bss.DeleteMetaData(e, "nested.b") },
 			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"nested":{"b":null}}}`)}}},
 		{"delete a whole part", func(e *bss.Entry) error { e.CloudInit.UserData = nil; return nil },
 			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"user-data":{"hostname":null,"runcmd":null}}`)}}},
-		{"array", func(e *bss.Entry) error { return bss.SetUser(e, "runcmd", []string{"one", "two"}) },
+		{"array", func(e *bss.Entry) error { return bss.SetUserData(e, "runcmd", []string{"one", "two"}) },
 			[]bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"user-data":{"runcmd":["one","two"]}}`)}}},
 		{"object becomes scalar", setMeta("nested", 7), []bss.Patch{{Host: xname, CloudInit: json.RawMessage(`{"meta-data":{"nested":7}}`)}}},
 		{"scalar becomes object", setMeta("mtu", map[string]int{"x": 1}),
@@ -105,7 +105,7 @@ func TestUpdateRepairsLostWrites(t *testing.T) {
 				require.Less(t, time.Since(start), 40*time.Second)
 				if lost < 8 {
 					require.NoError(t, err)
-					got, _ := bss.GetMeta(api.storedEntry(xname), "a.b")
+					got, _ := bss.GetMetaData(api.storedEntry(xname), "a.b")
 					require.Equal(t, "secret-value", got)
 					require.Len(t, api.writes, lost+1)
 					return
@@ -134,7 +134,7 @@ func TestUpdateRepairsOverwrittenFields(t *testing.T) {
 		}
 		require.NoError(t, bss.Update(t.Context(), api, xname, setMeta("mine", "here")))
 		e := api.storedEntry(xname)
-		got, _ := bss.GetMeta(e, "mine")
+		got, _ := bss.GetMetaData(e, "mine")
 		require.Equal(t, "here", got)
 		require.Equal(t, "theirs", e.Kernel, "their change stays")
 	})
@@ -266,7 +266,7 @@ func TestUpdateRepeatsAnOverwrittenChange(t *testing.T) {
 				return apply()
 			}
 			require.NoError(t, bss.Update(t.Context(), api, xname, setMeta("mine", "here")))
-			got, _ := bss.GetMeta(api.storedEntry(xname), "mine")
+			got, _ := bss.GetMetaData(api.storedEntry(xname), "mine")
 			require.Equal(t, "here", got)
 		})
 	}
@@ -289,7 +289,7 @@ func TestConcurrentUpdatesAllSurvive(t *testing.T) {
 	const n = 50
 	count := func(e bss.Entry) (survived int) {
 		for i := range n {
-			if _, ok := bss.GetMeta(e, fmt.Sprintf("key-%d", i)); ok {
+			if _, ok := bss.GetMetaData(e, fmt.Sprintf("key-%d", i)); ok {
 				survived++
 			}
 		}

@@ -30,8 +30,8 @@ func newBatcher(linger time.Duration) *batcher {
 	return &batcher{linger: linger, open: map[string]*batch{}}
 }
 
-// joinBatch adds a node to the batch of a key, and returns the node's index. The first node waits for others to join, and then calls f for all. The call begins after each node has joined, so no answer is stale.
-func (b *batcher) joinBatch(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
+// joinBatchAndWait adds a node to the batch of a key, and returns the node's index. The first node waits for others to join, and then calls f for all. The call begins after each node has joined, so no answer is stale.
+func (b *batcher) joinBatchAndWait(ctx context.Context, key, node string, f func([]string) (any, error)) (*batch, int) {
 	b.mu.Lock()
 	own := b.open[key]
 	if own == nil {
@@ -56,13 +56,13 @@ func (b *batcher) joinBatch(ctx context.Context, key, node string, f func([]stri
 
 // batchUpdate calls f once for all nodes that use the same key at about the same time.
 func (b *batcher) batchUpdate(ctx context.Context, key, node string, f func(nodes []string) error) error {
-	own, _ := b.joinBatch(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
+	own, _ := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return nil, f(nodes) })
 	return own.err
 }
 
 // batchQuery is [batcher.batchUpdate] for a function with one result for each node.
 func batchQuery[T any](ctx context.Context, b *batcher, key, node string, f func([]string) ([]T, error)) (v T, err error) {
-	own, i := b.joinBatch(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
+	own, i := b.joinBatchAndWait(ctx, key, node, func(nodes []string) (any, error) { return f(nodes) })
 	results, _ := own.results.([]T)
 	switch {
 	case own.err != nil:

@@ -20,8 +20,8 @@ func (n *nodeRun) recordInitialState(ctx context.Context) error {
 	})
 }
 
-// drainNode waits until the node is idle and may boot. During a pause the node is in service.
-func (n *nodeRun) drainNode(ctx context.Context) error {
+// drainAndAwaitBootSlot waits until the node is idle and may boot. During a pause the node is in service.
+func (n *nodeRun) drainAndAwaitBootSlot(ctx context.Context) error {
 	var busyFrom time.Duration
 	return n.pollUntil(ctx, "a turn to boot", func(ctx context.Context, waited time.Duration) (string, error) {
 		isPaused, ending := n.scheduler.pauseAndStopState()
@@ -34,34 +34,34 @@ func (n *nodeRun) drainNode(ctx context.Context) error {
 		}
 		if isPaused {
 			busyFrom, n.drainedSince = waited, time.Time{}
-			n.scheduler.reportPhase(n.name, draining)
+			n.scheduler.setNodePhase(n.name, draining)
 			if n.hasOurDrain(state) {
-				err = n.sendResume(ctx)
+				err = n.resumeInWLM(ctx)
 			}
 			return "the session is paused", err
 		}
-		if why, err := n.awaitIdle(ctx, state, waited-busyFrom); why != "" || err != nil {
+		if why, err := n.ensureDrainedAndIdle(ctx, state, waited-busyFrom); why != "" || err != nil {
 			phase := draining
 			if state.Idle {
 				phase = starting
 			}
-			n.scheduler.reportPhase(n.name, phase)
+			n.scheduler.setNodePhase(n.name, phase)
 			return why, err
 		}
 		busyFrom = waited
-		n.scheduler.reportPhase(n.name, drained)
+		n.scheduler.setNodePhase(n.name, drained)
 		sleepContext(ctx, n.batcher.linger) // the other nodes report too, so that a step boots together
 		request := bootRequest{ID: n.requestID, LastBoot: state.Booted}
 		if !n.hasOurDrain(state) {
 			request.Earlier = previousState{State: state.State, Reason: state.Reason, IsOut: true}
 		}
 		saveStepResult(ctx, request)
-		return n.scheduler.acquireBootSlot(n.name), nil
+		return n.scheduler.tryAcquireBootSlot(n.name), nil
 	})
 }
 
-// awaitIdle keeps the node drained, and returns why the node must not be rebooted yet, or "".
-func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duration) (why string, err error) {
+// ensureDrainedAndIdle keeps the node drained, and returns why the node must not be rebooted yet, or "".
+func (n *nodeRun) ensureDrainedAndIdle(ctx context.Context, state Node, waited time.Duration) (why string, err error) {
 	if !state.Drained {
 		n.drainedSince = time.Time{}
 	} else if n.drainedSince.IsZero() {
@@ -81,14 +81,14 @@ func (n *nodeRun) awaitIdle(ctx context.Context, state Node, waited time.Duratio
 		if state.Down && state.Reason != "" { // keep the reason for which the node was set down
 			reason = state.Reason
 		}
-		if err = n.sendDrain(ctx, reason); err == nil {
+		if err = n.drainInWLM(ctx, reason); err == nil {
 			n.drainedSince = time.Now()
 		}
 		return "draining", permanentIfRefused(err)
 	case !state.Idle:
 		return "not idle: " + state.State, nil
 	case wasRebootedBySlurm: // at the next "scontrol reboot", Slurm 22.05 would replace the whole reason
-		return "draining", permanentIfRefused(n.sendDrain(ctx, plainReason))
+		return "draining", permanentIfRefused(n.drainInWLM(ctx, plainReason))
 	case time.Since(n.drainedSince) < n.SettleTime:
 		return "draining", nil
 	case time.Since(state.Booted) < 2*bootTimeJitter: // otherwise the next boot could not be distinguished from the last

@@ -17,7 +17,7 @@ func exampleSession() (crus.Session, *memcompute.Admin) {
 	compute.CreateGroup("to-upgrade", compute.Nodes()...)
 	compute.CreateGroup("upgrading")
 	compute.CreateGroup("failed")
-	compute.CreateTemplate("cos-2.5", "to-upgrade")
+	compute.CreateBOSTemplate("cos-2.5", "to-upgrade")
 	return crus.Session{
 		Spec: crus.Spec{StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 			UpgradeStepSize: 2, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"},
@@ -28,8 +28,8 @@ func exampleSession() (crus.Session, *memcompute.Admin) {
 func ExampleRun() {
 	session, compute := exampleSession()
 	err := crus.Run(context.Background(), session) // give it a journal, so that it can be resumed
-	fmt.Println(err, compute.Group("failed"))
-	fmt.Println(compute.Image("x1000c0s0b0n0"))
+	fmt.Println(err, compute.GroupMembers("failed"))
+	fmt.Println(compute.LastBootedImage("x1000c0s0b0n0"))
 	// Output:
 	// <nil> []
 	// cos-2.5

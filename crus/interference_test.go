@@ -45,7 +45,7 @@ func (b *hookedBoot) Cancel(ctx context.Context, id string, nodes []string) erro
 func TestResumeByHandBeforeTheRebootCounts(t *testing.T) {
 	for _, isCanceled := range []bool{false, true} {
 		runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
-			c.KeepBusy(time.Hour)
+			c.KeepAllNodesBusy(time.Hour)
 			c.Drain(c.nodes[0], "ticket 4711")
 			jobs, id := c.submitToService()
 			time.Sleep(10 * time.Minute)
@@ -64,7 +64,7 @@ func TestResumeByHandBeforeTheRebootCounts(t *testing.T) {
 func TestExtendedReasonIsTheAdministrators(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		c.s.ID = "c926acf6-b5c6-411e-ba6c-ea0448cab2ee"
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		c.Drain(c.nodes[0], "upgrading-boot-session-failed 0b0e7c4e-52c1-4a0c-9d57-3f1f3c1f7a11, bad DIMM: keep out")
 		time.AfterFunc(time.Minute, func() { c.Drain(c.nodes[1], "rolling-upgrade "+c.s.ID+" and bad DIMM") })
 		require.NoError(t, c.runSession())
@@ -88,7 +88,7 @@ func TestThirdAttemptResumesTheNode(t *testing.T) {
 	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
 		x, b := c.nodes[0], installBootHooks(c)
 		b.start = func(ctx context.Context, id, template string, nodes []string) error {
-			states, _ := c.s.WLM.Nodes(ctx, nodes)
+			states, _ := c.s.WLM.NodeStates(ctx, nodes)
 			reason := states[0].Reason + " : reboot issued"
 			if strings.Contains(states[0].Reason, "reboot issued") {
 				reason = "reboot issued"
@@ -111,7 +111,7 @@ func TestThirdAttemptResumesTheNode(t *testing.T) {
 // service is done before the node goes down.
 func TestEarlierBootIsNoProof(t *testing.T) {
 	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		var calls atomic.Int32
 		var isRequested atomic.Bool
 		b := installBootHooks(c)
@@ -141,7 +141,7 @@ func TestEarlierBootIsNoProof(t *testing.T) {
 // src/bos/operators/status.py). Somebody sees that the node is up, and resumes it.
 func TestResumedBetweenTwoAttemptsToBoot(t *testing.T) {
 	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		var isWithdrawn atomic.Bool
 		b := installBootHooks(c)
 		b.status = func(ctx context.Context, id string, nodes []string) ([]crus.BootStatus, error) {
@@ -167,7 +167,7 @@ func TestResumedBetweenTwoAttemptsToBoot(t *testing.T) {
 // (src/bos/operators/session_setup.py does not read the session again).
 func TestSessionSetUpAfterItsDeletion(t *testing.T) {
 	runScenario(t, 1, 1, func(t *testing.T, c *scenario) {
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		c.s.BootTimeout = time.Minute
 		var isDeleted atomic.Bool
 		b := installBootHooks(c)
@@ -198,7 +198,7 @@ func TestOperatorRequestsAreSafeAtAnyTime(t *testing.T) {
 		for at := time.Duration(0); at < 12*time.Minute; at += 37 * time.Second {
 			t.Run(fmt.Sprint(action, " at ", at), func(t *testing.T) {
 				runScenario(t, 3, 2, func(t *testing.T, c *scenario) {
-					c.KeepBusy(2 * time.Minute)
+					c.KeepAllNodesBusy(2 * time.Minute)
 					jobs, id := c.submitToService()
 					time.Sleep(at)
 					if action == "cancel" {
@@ -211,7 +211,7 @@ func TestOperatorRequestsAreSafeAtAnyTime(t *testing.T) {
 					status, err := jobs.Wait(t.Context(), id)
 					require.NoError(t, err)
 					time.Sleep(time.Minute)
-					require.Empty(t, slices.Concat(c.outOfServiceNodes(), c.KilledJobs(), c.Group("failed"), c.Group("upgrading")))
+					require.Empty(t, slices.Concat(c.outOfServiceNodes(), c.KilledJobs(), c.GroupMembers("failed"), c.GroupMembers("upgrading")))
 					if action == "pause" {
 						require.NoError(t, status.Err())
 						requireUpgraded(t, c.Admin)

@@ -45,7 +45,7 @@ func upgradeTenThousandNodes(t *testing.T, order crus.Order, jobs time.Duration)
 		w, c := newTestCluster(t, 10_000)
 		s := newTestSession(w)
 		s.UpgradeStepSize, s.Order = 500, order
-		c.KeepBusy(jobs)
+		c.KeepAllNodesBusy(jobs)
 		sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}}
 		require.NoError(t, runSession(t, w, s, lifecycle.WithObserver(func(e lifecycle.Event) {
 			if e.Type == lifecycle.EventEnd {

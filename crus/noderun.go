@@ -82,14 +82,14 @@ func (d *sessionDriver) buildNodePlan(name string) *lifecycle.Plan {
 		ID: d.ID + "-" + name, Kind: nodeKind, Target: name, Args: args,
 		Steps: []lifecycle.Step{
 			step(stepRecord, lifecycle.Read, n.recordInitialState, "record the node's state"),
-			step(stepDrain, lifecycle.Idempotent, n.drainNode, "drain, and wait for jobs to end and for a turn to boot"),
-			step(stepReboot, lifecycle.Idempotent, n.rebootNode, "request the reboot"),
+			step(stepDrain, lifecycle.Idempotent, n.drainAndAwaitBootSlot, "drain, and wait for jobs to end and for a turn to boot"),
+			step(stepReboot, lifecycle.Idempotent, n.ensureRebootRequested, "request the reboot"),
 			step(stepBoot, lifecycle.Idempotent, n.awaitBoot, "wait until the node has booted and registered"),
 			step(stepVerify, lifecycle.Read, n.verifyImageAndHealth, "check image and health"),
-			step(stepResume, lifecycle.Idempotent, n.resumeNode, "return the node to service"),
+			step(stepResume, lifecycle.Idempotent, n.resumeUnlessPreviouslyOut, "return the node to service"),
 		},
 		Finally: []lifecycle.Step{
-			step(stepCleanUp, lifecycle.Idempotent, n.cleanUp, "withdraw an unfinished reboot, and update the groups"),
+			step(stepCleanUp, lifecycle.Idempotent, n.restoreStateAndGroups, "withdraw an unfinished reboot, and update the groups"),
 		},
 	}
 }
@@ -167,7 +167,7 @@ func (n *nodeRun) pollUntil(ctx context.Context, what string, cond waitCondition
 // readWLMState returns the node's present state in the workload manager.
 func (n *nodeRun) readWLMState(ctx context.Context) (Node, error) {
 	state, err := batchQuery(ctx, n.batcher, "read", n.name, func(nodes []string) ([]Node, error) {
-		return n.WLM.Nodes(ctx, nodes)
+		return n.WLM.NodeStates(ctx, nodes)
 	})
 	if err == nil && state.State == "" {
 		err = permanentErrorf(lifecycle.NotFound, "the workload manager no longer knows the node")
@@ -175,23 +175,23 @@ func (n *nodeRun) readWLMState(ctx context.Context) (Node, error) {
 	return state, err
 }
 
-func (n *nodeRun) sendDrain(ctx context.Context, reason string) error {
+func (n *nodeRun) drainInWLM(ctx context.Context, reason string) error {
 	return n.batcher.batchUpdate(ctx, "drain "+reason, n.name, func(nodes []string) error {
 		return n.WLM.Drain(ctx, nodes, reason)
 	})
 }
 
-func (n *nodeRun) sendResume(ctx context.Context) error {
+func (n *nodeRun) resumeInWLM(ctx context.Context) error {
 	return n.batcher.batchUpdate(ctx, "resume", n.name, func(nodes []string) error { return n.WLM.Resume(ctx, nodes) })
 }
 
 // hasOurDrain reports whether the node still has the drain of this session. Another user's drain replaces the reason; Slurm itself only appends to the reason.
 func (n *nodeRun) hasOurDrain(state Node) bool {
-	return state.Drained && trimSlurmSuffix(state.Reason) == reasonDrain+n.ID
+	return state.Drained && trimSlurmReasonSuffix(state.Reason) == reasonDrain+n.ID
 }
 
-// trimSlurmSuffix returns a reason without the text that Slurm has appended, such as " : reboot issued".
-func trimSlurmSuffix(reason string) string {
+// trimSlurmReasonSuffix returns a reason without the text that Slurm has appended, such as " : reboot issued".
+func trimSlurmReasonSuffix(reason string) string {
 	reason, _, _ = strings.Cut(reason, " : ")
 	return reason
 }
@@ -202,9 +202,9 @@ var (
 	failureReasonPattern = regexp.MustCompile(`^(` + reasonFailed + `|` + reasonLate + `)[\w.-]+$`)
 )
 
-// isFailureReason reports whether a reason says that an upgrade of the node has failed.
-func isFailureReason(reason string) bool {
-	return failureReasonPattern.MatchString(trimSlurmSuffix(reason))
+// isFailedUpgradeReason reports whether a reason says that an upgrade of the node has failed.
+func isFailedUpgradeReason(reason string) bool {
+	return failureReasonPattern.MatchString(trimSlurmReasonSuffix(reason))
 }
 
 // setGroupMembership adds the node to a group, or removes it. An empty label is ignored.

@@ -28,8 +28,8 @@ func hasRebooted(ctx context.Context, state Node) bool {
 		state.Booted.After(lifecycle.LastRecord(ctx, stepDrain).Time.Add(-maxClockSkew))
 }
 
-func (n *nodeRun) rebootNode(ctx context.Context) error {
-	n.scheduler.reportPhase(n.name, booting)
+func (n *nodeRun) ensureRebootRequested(ctx context.Context) error {
+	n.scheduler.setNodePhase(n.name, booting)
 	if err := n.setGroupMembership(ctx, n.UpgradingLabel, true); err != nil {
 		return err
 	}
@@ -39,22 +39,22 @@ func (n *nodeRun) rebootNode(ctx context.Context) error {
 		var status BootStatus
 		var err error
 		if mayBeRequested {
-			if status, err = n.readBootStatus(ctx); err != nil || !needsStart(status) {
+			if status, err = n.readBootStatus(ctx); err != nil || !needsRebootRequest(status) {
 				return "", err
 			}
 		}
-		why, err := n.requestReboot(ctx, status, waited)
+		why, err := n.requestRebootIfIdle(ctx, status, waited)
 		mayBeRequested = mayBeRequested || why == ""
 		return why, err
 	})
 }
 
-func needsStart(status BootStatus) bool {
+func needsRebootRequest(status BootStatus) bool {
 	return status.State == BootNone || status.State == BootPartial
 }
 
-// requestReboot calls Boot.Start if the node is drained and idle.
-func (n *nodeRun) requestReboot(ctx context.Context, status BootStatus, waited time.Duration) (why string, err error) {
+// requestRebootIfIdle calls Boot.Start if the node is drained and idle.
+func (n *nodeRun) requestRebootIfIdle(ctx context.Context, status BootStatus, waited time.Duration) (why string, err error) {
 	state, err := n.readWLMState(ctx)
 	if err != nil {
 		return "", err
@@ -65,7 +65,7 @@ func (n *nodeRun) requestReboot(ctx context.Context, status BootStatus, waited t
 	if _, ending := n.scheduler.pauseAndStopState(); ending != nil && !state.Idle {
 		return "", permanentError{ending}
 	}
-	if why, err := n.awaitIdle(ctx, state, waited); why != "" || err != nil {
+	if why, err := n.ensureDrainedAndIdle(ctx, state, waited); why != "" || err != nil {
 		return why, err
 	}
 	if err := lifecycle.CheckLease(ctx); err != nil {
@@ -80,7 +80,7 @@ func (n *nodeRun) requestReboot(ctx context.Context, status BootStatus, waited t
 // awaitBoot waits until the boot service has finished the node, and the node has registered with a
 // new boot time. The node is usually down then: Slurm returns no node to service by default.
 func (n *nodeRun) awaitBoot(ctx context.Context) error {
-	n.scheduler.reportPhase(n.name, booting)
+	n.scheduler.setNodePhase(n.name, booting)
 	var doneFrom time.Duration
 	err := n.pollUntil(ctx, "the boot", func(ctx context.Context, waited time.Duration) (string, error) {
 		state, unread := n.readWLMState(ctx)
@@ -101,8 +101,8 @@ func (n *nodeRun) awaitBoot(ctx context.Context) error {
 			return "", permanentErrorf(lifecycle.Timeout, "not booted within %v: %s", n.BootTimeout, status.Message)
 		case status.State == BootRunning && state.Busy: // also after a boot, BOS may turn the node off again
 			return "", jobStartedError()
-		case needsStart(status): // withdrawn together with another node
-			_, err = n.requestReboot(ctx, status, 0)
+		case needsRebootRequest(status): // withdrawn together with another node
+			_, err = n.requestRebootIfIdle(ctx, status, 0)
 			doneFrom = waited
 			return "the reboot is requested again", err
 		case status.State != BootDone:
@@ -132,7 +132,7 @@ func (n *nodeRun) redrainIfResumed(ctx context.Context, state Node) error {
 			lifecycle.NotifyWaiting(ctx, "the boot", raceWarning)
 		}
 		n.wasResumed, n.drainedSince = true, time.Time{}
-		err = n.sendDrain(ctx, n.drainReason(ctx))
+		err = n.drainInWLM(ctx, n.drainReason(ctx))
 	}
 	if state.Busy && !state.Booted.IsZero() && !hasRebooted(ctx, state) {
 		return jobStartedError()
@@ -146,7 +146,7 @@ func jobStartedError() error {
 
 // verifyImageAndHealth runs the site's checks while the node is still drained.
 func (n *nodeRun) verifyImageAndHealth(ctx context.Context) error {
-	n.scheduler.reportPhase(n.name, booting)
+	n.scheduler.setNodePhase(n.name, booting)
 	if n.Image == nil && n.Health == nil {
 		return nil
 	}

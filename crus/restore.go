@@ -31,18 +31,18 @@ func (n *nodeRun) reconcileUntilStable(
 	})
 }
 
-// resumeNode returns an upgraded node to its earlier state, and confirms that.
-func (n *nodeRun) resumeNode(ctx context.Context) error {
-	n.scheduler.reportPhase(n.name, booting)
+// resumeUnlessPreviouslyOut returns an upgraded node to its earlier state, and confirms that.
+func (n *nodeRun) resumeUnlessPreviouslyOut(ctx context.Context) error {
+	n.scheduler.setNodePhase(n.name, booting)
 	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
-	hadFailed := earlier.IsOut && isFailureReason(earlier.Reason) // this upgrade is the repair
+	hadFailed := earlier.IsOut && isFailedUpgradeReason(earlier.Reason) // this upgrade is the repair
 	staysOut := earlier.IsOut && !hadFailed
 	return n.reconcileUntilStable(ctx, "the node to take jobs", n.SettleTime, func(ctx context.Context) (string, error) {
 		state, err := n.readWLMState(ctx)
 		switch {
 		case err != nil:
 			return "", err
-		case n.hasOurDrain(state), hadFailed && state.Drained && isFailureReason(state.Reason):
+		case n.hasOurDrain(state), hadFailed && state.Drained && isFailedUpgradeReason(state.Reason):
 			status, err := n.readBootStatus(ctx) // the boot may have been proven days ago, before a crash
 			if err != nil {
 				return "", err
@@ -50,9 +50,9 @@ func (n *nodeRun) resumeNode(ctx context.Context) error {
 			if status.State != BootDone {
 				return "", permanentErrorf(lifecycle.Conflict, "the boot service no longer confirms the boot: %s", status.Message)
 			}
-			return "resuming", n.sendResume(ctx)
+			return "resuming", n.resumeInWLM(ctx)
 		case !state.Drained && staysOut:
-			return "draining as before", n.sendDrain(ctx, n.drainReason(ctx))
+			return "draining as before", n.drainInWLM(ctx, n.drainReason(ctx))
 		case state.AcceptsJobs():
 			return "", nil
 		case !state.Drained || state.Booted.IsZero():
@@ -65,19 +65,19 @@ func (n *nodeRun) resumeNode(ctx context.Context) error {
 	})
 }
 
-// cleanUp ends the run after any outcome. A node that was not touched returns to its earlier state, and a node whose reboot failed stays out of service.
-func (n *nodeRun) cleanUp(ctx context.Context) (err error) {
+// restoreStateAndGroups ends the run after any outcome. A node that was not touched returns to its earlier state, and a node whose reboot failed stays out of service.
+func (n *nodeRun) restoreStateAndGroups(ctx context.Context) (err error) {
 	isUpgraded := lifecycle.LastRecord(ctx, stepResume).Outcome == lifecycle.OutcomeDone
 	isRequested := lifecycle.LastRecord(ctx, stepReboot).Type != ""
 	isTouched, cause := false, firstFailureKind(ctx)
 	if isRequested {
-		n.scheduler.reportPhase(n.name, booting)
+		n.scheduler.setNodePhase(n.name, booting)
 	}
 	if isRequested && !isUpgraded {
 		isTouched, err = n.cancelReboot(ctx)
 	}
 	if !isUpgraded {
-		err = errors.Join(err, n.restoreNodeState(ctx, isTouched, cause))
+		err = errors.Join(err, n.restoreOrMarkFailed(ctx, isTouched, cause))
 	}
 	if isRequested { // first, because the two groups may exclude each other
 		err = errors.Join(err, n.setGroupMembership(ctx, n.UpgradingLabel, false))
@@ -98,8 +98,8 @@ func firstFailureKind(ctx context.Context) lifecycle.Kind {
 	return lifecycle.Canceled
 }
 
-// restoreNodeState sets the final state of a node that is not upgraded. Drains by other users are kept.
-func (n *nodeRun) restoreNodeState(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
+// restoreOrMarkFailed sets the final state of a node that is not upgraded. Drains by other users are kept.
+func (n *nodeRun) restoreOrMarkFailed(ctx context.Context, isTouched bool, cause lifecycle.Kind) error {
 	earlier := loadStepResult[bootRequest](ctx, stepDrain).Earlier
 	first := loadStepResult[previousState](ctx, stepRecord)
 	mark := reasonFailed + n.ID
@@ -115,13 +115,13 @@ func (n *nodeRun) restoreNodeState(ctx context.Context, isTouched bool, cause li
 		case err != nil:
 			return "", err
 		case earlier.IsOut && !state.Drained && !state.Down:
-			return "draining as before", n.sendDrain(ctx, n.drainReason(ctx))
+			return "draining as before", n.drainInWLM(ctx, n.drainReason(ctx))
 		case isTouched && (n.hasOurDrain(state) || !state.Drained):
 			return "marking as failed", n.batcher.batchUpdate(ctx, "fail "+mark, n.name, func(nodes []string) error {
 				return n.WLM.Fail(ctx, nodes, mark)
 			})
 		case n.hasOurDrain(state):
-			return "resuming", n.sendResume(ctx)
+			return "resuming", n.resumeInWLM(ctx)
 		case !isTouched && first.IsOnlyDown && state.Down && state.Drained && state.Reason == first.Reason:
 			return "removing the drain", n.batcher.batchUpdate(ctx, "undrain", n.name, func(nodes []string) error {
 				return n.WLM.Undrain(ctx, nodes)

@@ -69,7 +69,7 @@ func (c *scenario) runSession() error { return runSession(c.t, c.w, c.s) }
 // outOfServiceNodes returns the nodes that take no jobs.
 func (c *scenario) outOfServiceNodes() []string {
 	return slices.DeleteFunc(slices.Clone(c.nodes), func(x string) bool {
-		state, _ := c.State(x)
+		state, _ := c.SlurmState(x)
 		return state == "IDLE" || state == "ALLOCATED"
 	})
 }
@@ -105,14 +105,14 @@ func (c *scenario) submitToService() (*job.Service, string) {
 
 func TestBadImageDoesNotTakeTheWholeMachine(t *testing.T) {
 	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		for _, x := range c.nodes {
 			c.SetBootFault(x, memcompute.NeverBoots)
 		}
 		err := c.runSession()
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		requireFailed(t, err, c.outOfServiceNodes()...)
-		require.ElementsMatch(t, c.outOfServiceNodes(), c.Group("failed"))
+		require.ElementsMatch(t, c.outOfServiceNodes(), c.GroupMembers("failed"))
 		require.Less(t, len(c.outOfServiceNodes()), 20)
 	})
 }
@@ -138,14 +138,14 @@ func TestNodesDrainedOnTheNewImageCount(t *testing.T) {
 		c.s.Boot = drainsAfterBoot{c.s.Boot, c}
 		requireFailed(t, c.runSession(), c.outOfServiceNodes()...)
 		require.Less(t, len(c.outOfServiceNodes()), 20)
-		_, reason := c.State(c.nodes[0])
+		_, reason := c.SlurmState(c.nodes[0])
 		require.Contains(t, reason, "GPU driver is missing")
 	})
 }
 
 func TestChecksComeBeforeTheResume(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
-		c.KeepBusy(time.Minute)
+		c.KeepAllNodesBusy(time.Minute)
 		var isReachable atomic.Bool
 		c.s.Image = func(_ context.Context, x string) (string, error) {
 			if x == c.nodes[0] {
@@ -154,10 +154,10 @@ func TestChecksComeBeforeTheResume(t *testing.T) {
 			if x == c.nodes[2] && !isReachable.Swap(true) {
 				return "", lifecycle.Unavailable
 			}
-			return c.Image(x), nil
+			return c.LastBootedImage(x), nil
 		}
 		c.s.Health = func(_ context.Context, x string) error {
-			if state, _ := c.State(x); x == c.nodes[1] || !strings.Contains(state, "DRAIN") {
+			if state, _ := c.SlurmState(x); x == c.nodes[1] || !strings.Contains(state, "DRAIN") {
 				return errors.New("/scratch is not mounted")
 			}
 			return nil
@@ -170,7 +170,7 @@ func TestChecksComeBeforeTheResume(t *testing.T) {
 // Deleting a session in BOS removes its record; BOS goes on rebooting the nodes.
 func TestBOSSessionDeleted(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		c.afterFirstStart(18*time.Second, func() {
 			all, _ := c.w.ComputeStore().ListBootSessions(context.Background())
 			require.NoError(t, c.w.ComputeStore().DeleteBootSession(context.Background(), all[0].Name))
@@ -187,7 +187,7 @@ func TestAbandonedRebootIsWithdrawn(t *testing.T) {
 		c.StallBOS(5 * time.Hour)
 		requireFailed(t, c.runSession(), c.nodes...)
 		require.Empty(t, c.outOfServiceNodes())
-		c.KeepBusy(24 * time.Hour)
+		c.KeepAllNodesBusy(24 * time.Hour)
 		c.requireNoJobKilled()
 	})
 }
@@ -196,7 +196,7 @@ func TestAbandonedRebootIsWithdrawn(t *testing.T) {
 func TestResumedBeforePowerOff(t *testing.T) {
 	for _, delay := range []time.Duration{time.Second, 12 * time.Second} {
 		runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
-			c.KeepBusy(time.Hour)
+			c.KeepAllNodesBusy(time.Hour)
 			c.afterFirstStart(delay, func() { c.resumeNodes(c.nodes[0]) })
 			err := c.runSession()
 			requireFailed(t, err, c.nodes[0])
@@ -209,12 +209,12 @@ func TestResumedBeforePowerOff(t *testing.T) {
 
 func TestRefusedTemplateStopsTheSession(t *testing.T) {
 	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
-		c.BreakTemplate("cos-2.5", "the image is missing")
+		c.MarkTemplateInvalid("cos-2.5", "the image is missing")
 		require.ErrorAs(t, c.runSession(), &crus.FieldErrors{})
-		require.Zero(t, c.MaxUnavailable())
+		require.Zero(t, c.PeakDrainedNodes())
 
-		c.BreakTemplate("cos-2.5", "")
-		time.AfterFunc(time.Second, func() { c.BreakTemplate("cos-2.5", "the image is missing") })
+		c.MarkTemplateInvalid("cos-2.5", "")
+		time.AfterFunc(time.Second, func() { c.MarkTemplateInvalid("cos-2.5", "the image is missing") })
 		requireFailed(t, c.runSession(), c.nodes[:10]...)
 		require.Empty(t, c.outOfServiceNodes())
 	})
@@ -224,12 +224,12 @@ func TestRefusedTemplateStopsTheSession(t *testing.T) {
 func TestUntouchedNodesStayInService(t *testing.T) {
 	runScenario(t, 100, 10, func(t *testing.T, c *scenario) {
 		c.CreateGroup("others")
-		c.CreateTemplate("cos-2.5", "others")
+		c.CreateBOSTemplate("cos-2.5", "others")
 		require.ErrorAs(t, c.runSession(), &crus.FieldErrors{})
-		require.Zero(t, c.MaxUnavailable())
+		require.Zero(t, c.PeakDrainedNodes())
 
-		c.CreateTemplate("cos-2.5", "to-upgrade")
-		time.AfterFunc(time.Second, func() { c.CreateTemplate("cos-2.5", "others") })
+		c.CreateBOSTemplate("cos-2.5", "to-upgrade")
+		time.AfterFunc(time.Second, func() { c.CreateBOSTemplate("cos-2.5", "others") })
 		requireFailed(t, c.runSession(), c.nodes[:10]...)
 		require.Empty(t, c.outOfServiceNodes())
 	})
@@ -247,10 +247,10 @@ func TestDrainOfDeadSessionDoesNotHoldTheStep(t *testing.T) {
 
 func TestNodeThatWasDownStaysOut(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
-		c.SetDown(c.nodes[0], "ticket 4711")
+		c.SetDownInSlurm(c.nodes[0], "ticket 4711")
 		require.NoError(t, c.runSession())
 		require.Equal(t, c.nodes[:1], c.outOfServiceNodes())
-		_, reason := c.State(c.nodes[0])
+		_, reason := c.SlurmState(c.nodes[0])
 		require.Contains(t, reason, "ticket 4711")
 	})
 }
@@ -258,14 +258,14 @@ func TestNodeThatWasDownStaysOut(t *testing.T) {
 // With a drain left on it, Slurm's ReturnToService would not bring the node back.
 func TestUntouchedNodeThatWasDownLosesTheDrain(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		x := c.nodes[0]
-		c.SetDown(x, "ticket 4711")
+		c.SetDownInSlurm(x, "ticket 4711")
 		jobs, id := c.submitToService()
 		time.Sleep(10 * time.Minute)
 		require.NoError(t, jobs.Cancel(t.Context(), id, "not today"))
 		time.Sleep(10 * time.Minute)
-		state, reason := c.State(x)
+		state, reason := c.SlurmState(x)
 		require.Equal(t, "DOWN", state)
 		require.Contains(t, reason, "ticket 4711")
 	})
@@ -295,12 +295,12 @@ func (w resumingWLM) Drain(ctx context.Context, nodes []string, reason string) e
 func TestOtherImageIsNoSuccess(t *testing.T) {
 	runScenario(t, 2, 2, func(t *testing.T, c *scenario) {
 		x := c.nodes[0]
-		c.CreateTemplate("old", "to-upgrade")
+		c.CreateBOSTemplate("old", "to-upgrade")
 		c.SetBootTime(c.nodes[1], time.Hour)
-		c.afterFirstStart(2*time.Minute, func() { _, _ = c.w.ComputeStore().StartBoot(context.Background(), "by-hand", "old", x) })
+		c.afterFirstStart(2*time.Minute, func() { _, _ = c.w.ComputeStore().CreateRebootSession(context.Background(), "by-hand", "old", x) })
 		time.AfterFunc(40*time.Minute, func() { c.resumeNodes(x) })
 		requireFailed(t, c.runSession(), x)
-		require.Equal(t, "old", c.Image(x))
+		require.Equal(t, "old", c.LastBootedImage(x))
 	})
 }
 
@@ -334,9 +334,9 @@ func TestExclusiveGroups(t *testing.T) {
 func TestOutageBlamesNoNode(t *testing.T) {
 	for minute := range 10 {
 		runScenario(t, 4, 2, func(t *testing.T, c *scenario) {
-			c.KeepBusy(2 * time.Minute)
+			c.KeepAllNodesBusy(2 * time.Minute)
 			c.s.DrainTimeout, c.s.ReadyTimeout = 5*time.Minute, 5*time.Minute
-			time.AfterFunc(time.Duration(minute)*time.Minute+time.Second, func() { c.KillSlurm(45 * time.Minute) })
+			time.AfterFunc(time.Duration(minute)*time.Minute+time.Second, func() { c.KillAndRestartSlurmctld(45 * time.Minute) })
 			require.NoError(t, c.runSession(), "minute %d", minute)
 			requireUpgraded(t, c.Admin)
 		})
@@ -345,7 +345,7 @@ func TestOutageBlamesNoNode(t *testing.T) {
 
 func TestPauseReturnsDrainingNodesToService(t *testing.T) {
 	runScenario(t, 4, 4, func(t *testing.T, c *scenario) {
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		jobs, id := c.submitToService()
 		time.Sleep(10 * time.Minute)
 		require.Len(t, c.outOfServiceNodes(), 4)
@@ -378,20 +378,20 @@ func TestContinueAfterAHalt(t *testing.T) {
 		status, err = jobs.Wait(t.Context(), id)
 		require.NoError(t, errors.Join(err, status.Err()))
 		require.Equal(t, c.nodes[3:], c.outOfServiceNodes())
-		require.Empty(t, c.Group("failed"))
+		require.Empty(t, c.GroupMembers("failed"))
 	})
 }
 
 func TestLimitsOfDrainingAndBooting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, c := newTestCluster(t, 20)
-		c.KeepBusy(time.Hour)
+		c.KeepAllNodesBusy(time.Hour)
 		s := newTestSession(w)
 		s.Spec = crus.Spec{Partition: "batch", Order: crus.AsFree, MaxDraining: 5, UpgradeStepSize: 2,
 			UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm"}
 		s.Groups = nil
 		require.NoError(t, runSession(t, w, s))
-		require.Equal(t, 5+2, c.MaxUnavailable())
+		require.Equal(t, 5+2, c.PeakDrainedNodes())
 		sessions, err := w.ComputeStore().ListBootSessions(t.Context())
 		require.NoError(t, err)
 		for _, b := range sessions {

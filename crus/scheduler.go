@@ -114,7 +114,7 @@ func (sc *scheduler) refreshBusyNodes(ctx context.Context, s *rollout.State) {
 			waiting = append(waiting, h.Host)
 		}
 	}
-	states, _ := sc.WLM.Nodes(ctx, waiting)
+	states, _ := sc.WLM.NodeStates(ctx, waiting)
 	for _, n := range states {
 		sc.isBusy[sc.index[n.Name]] = n.Busy
 	}
@@ -128,7 +128,7 @@ func (sc *scheduler) setPhaseLocked(i int, to phase) {
 	sc.phase[i] = to
 }
 
-func (sc *scheduler) reportPhase(node string, p phase) {
+func (sc *scheduler) setNodePhase(node string, p phase) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	sc.setPhaseLocked(sc.index[node], p)
@@ -149,8 +149,8 @@ func (sc *scheduler) pauseAndStopState() (isPaused bool, ending error) {
 	return sc.isPaused, sc.stopErr
 }
 
-// acquireBootSlot lets a drained node boot, or returns why the node must wait.
-func (sc *scheduler) acquireBootSlot(node string) (waitsFor string) {
+// tryAcquireBootSlot lets a drained node boot, or returns why the node must wait.
+func (sc *scheduler) tryAcquireBootSlot(node string) (waitsFor string) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	switch {

@@ -91,7 +91,7 @@ func Run(ctx context.Context, s Session, opts ...lifecycle.Option) error {
 	}
 	err = jobs.Run(ctx, s.Spec, job.WithID(id))
 	status, unread := jobs.Get(ctx, id)
-	if failed := filterHosts(status.Hosts, hasFailed); len(failed) > 0 {
+	if failed := filterHosts(status.Hosts, hasHostFailed); len(failed) > 0 {
 		err = &NodesError{Failed: failed, Err: cmp.Or(err, status.Err()), isComplete: err == nil}
 	}
 	return lifecycle.WrapOp(cmp.Or(err, unread, status.Err()), op)
@@ -114,13 +114,13 @@ func Kind(template Session) job.Kind {
 		Resolve: func(ctx context.Context, spec *Spec) (resolvedNodes, error) {
 			s := template
 			s.Spec = *spec
-			nodes, err := s.resolveNodes(ctx)
+			nodes, err := s.validateAndResolveNodes(ctx)
 			return resolvedNodes{nodes}, err
 		},
 		Rollout: func(id string, spec Spec, f resolvedNodes) (*rollout.Rollout, error) {
 			s := template
 			s.ID, s.Spec = id, spec
-			if name := s.missingTransport(); name != "" {
+			if name := s.missingTransportName(); name != "" {
 				return nil, lifecycle.NotFound.Errorf("this program has no %s for compute nodes", name)
 			}
 			return s.buildRollout(f.Nodes), nil
@@ -136,7 +136,7 @@ func Kind(template Session) job.Kind {
 	})
 }
 
-func (s Session) missingTransport() string {
+func (s Session) missingTransportName() string {
 	switch {
 	case s.WLM == nil:
 		return "WLM"
@@ -148,8 +148,8 @@ func (s Session) missingTransport() string {
 	return ""
 }
 
-// resolveNodes checks the session against the site, and returns its nodes.
-func (s Session) resolveNodes(ctx context.Context) ([]string, error) {
+// validateAndResolveNodes checks the session against the site, and returns its nodes.
+func (s Session) validateAndResolveNodes(ctx context.Context) ([]string, error) {
 	wrong := FieldErrors{}
 	if s.validateFields(wrong); s.Image != nil && s.UpgradeTemplateID == "" {
 		wrong.addProblem("upgrade_template_id", "want the name of the image that the nodes must run")
@@ -157,14 +157,14 @@ func (s Session) resolveNodes(ctx context.Context) ([]string, error) {
 	if len(wrong) > 0 {
 		return nil, wrong.errOrNil()
 	}
-	if name := s.missingTransport(); name != "" {
+	if name := s.missingTransportName(); name != "" {
 		return nil, lifecycle.Invalid.Errorf("the session has no %s: set it", name)
 	}
 	field, nodes, err := s.selectNodes(ctx, wrong)
 	if err != nil {
 		return nil, err
 	}
-	states, err := s.WLM.Nodes(ctx, nodes)
+	states, err := s.WLM.NodeStates(ctx, nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +177,7 @@ func (s Session) resolveNodes(ctx context.Context) ([]string, error) {
 	if len(unknown) > 0 {
 		wrong.addProblem(field, fmt.Sprintf("the workload manager does not know %s: leave them out", abbreviateList(unknown)))
 	}
-	switch err := s.Boot.Check(ctx, s.UpgradeTemplateID, nodes); lifecycle.KindOf(err) {
+	switch err := s.Boot.CheckCanBoot(ctx, s.UpgradeTemplateID, nodes); lifecycle.KindOf(err) {
 	case "":
 	case lifecycle.NotFound:
 		wrong.addProblem("upgrade_template_id", fmt.Sprintf("there is no boot template %q: create it", s.UpgradeTemplateID))
@@ -198,7 +198,7 @@ func (s Session) selectNodes(ctx context.Context, wrong FieldErrors) (field stri
 		}
 		return "nodes", nodes, nil
 	case s.Partition != "":
-		if nodes, err = s.WLM.Partition(ctx, s.Partition); errors.Is(err, lifecycle.NotFound) {
+		if nodes, err = s.WLM.PartitionNodes(ctx, s.Partition); errors.Is(err, lifecycle.NotFound) {
 			wrong.addProblem("partition", err.Error())
 			err = nil
 		}

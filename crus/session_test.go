@@ -31,7 +31,7 @@ func newTestCluster(tb fakes.TB, nodes int) (*fakes.Cluster, *memcompute.Admin) 
 	c.CreateGroup("to-upgrade", c.Nodes()...)
 	c.CreateGroup("upgrading")
 	c.CreateGroup("failed")
-	c.CreateTemplate("cos-2.5", "to-upgrade")
+	c.CreateBOSTemplate("cos-2.5", "to-upgrade")
 	return w, c
 }
 
@@ -59,13 +59,13 @@ func requireFailed(t *testing.T, err error, nodes ...string) {
 // requireUpgraded checks the promise of a session that has completed: each node runs the new image and gets jobs, or is in the failed group.
 func requireUpgraded(t *testing.T, c *memcompute.Admin, failed ...string) {
 	t.Helper()
-	require.Equal(t, slices.Sorted(slices.Values(failed)), c.Group("failed"))
-	require.Empty(t, c.Group("upgrading"))
+	require.Equal(t, slices.Sorted(slices.Values(failed)), c.GroupMembers("failed"))
+	require.Empty(t, c.GroupMembers("upgrading"))
 	require.Empty(t, c.KilledJobs())
-	require.LessOrEqual(t, c.MaxUnavailable(), 4)
+	require.LessOrEqual(t, c.PeakDrainedNodes(), 4)
 	for _, x := range c.Nodes() {
-		if state, reason := c.State(x); !slices.Contains(failed, x) {
-			require.Equal(t, "cos-2.5", c.Image(x), x)
+		if state, reason := c.SlurmState(x); !slices.Contains(failed, x) {
+			require.Equal(t, "cos-2.5", c.LastBootedImage(x), x)
 			require.Contains(t, []string{"IDLE", "ALLOCATED"}, state, "%s: %s", x, reason)
 		}
 	}
@@ -81,19 +81,19 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			s.DrainTimeout = time.Hour
 			requireFailed(t, runSession(t, w, s), nodes[0], nodes[1])
 			requireUpgraded(t, c, nodes[0], nodes[1])
-			state, _ := c.State(nodes[0])
+			state, _ := c.SlurmState(nodes[0])
 			require.Equal(t, "ALLOCATED", state, "the job goes on, and the node is in service")
-			state, reason := c.State(nodes[1])
+			state, reason := c.SlurmState(nodes[1])
 			require.Contains(t, state, "+FAIL")
 			require.Contains(t, reason, "upgrading-time-out-wlm-waiting")
 		},
 		"02 fails healthy nodes with a broken one": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
 			c.SetBootFault(nodes[0], memcompute.NeverBoots)
 			c.SetBootFault(nodes[1], memcompute.NotConfigured)
-			c.Disable(nodes[5])
+			c.DisableInHSM(nodes[5])
 			requireFailed(t, runSession(t, w, newTestSession(w)), nodes[0], nodes[1], nodes[5])
 			requireUpgraded(t, c, nodes[0], nodes[1], nodes[5])
-			_, reason := c.State(nodes[1])
+			_, reason := c.SlurmState(nodes[1])
 			require.Contains(t, reason, "upgrading-boot-session-failed")
 		},
 		"03 goes on however many nodes fail": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
@@ -112,7 +112,7 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			start := time.Now()
 			require.NoError(t, runSession(t, w, s))
 			require.Empty(t, c.KilledJobs())
-			require.LessOrEqual(t, c.MaxUnavailable(), 4+1, "four boot, and one drains")
+			require.LessOrEqual(t, c.PeakDrainedNodes(), 4+1, "four boot, and one drains")
 			require.Less(t, time.Since(start), 3*time.Hour+15*time.Minute, "the others were upgraded meanwhile")
 		},
 		"05 takes a node that never rebooted for upgraded": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
@@ -188,19 +188,19 @@ func TestKnownDefectsOfOriginalCRUS(t *testing.T) {
 			c.Drain(nodes[3], "DIMM 4 is being replaced")
 			c.PowerOff(nodes[4])
 			require.NoError(t, runSession(t, w, newTestSession(w)))
-			state, reason := c.State(nodes[3])
+			state, reason := c.SlurmState(nodes[3])
 			require.Contains(t, state, "+DRAIN")
 			require.Contains(t, reason, "DIMM 4")
 			for _, x := range nodes {
-				require.Equal(t, "cos-2.5", c.Image(x), "nodes that are drained or down are upgraded like others")
+				require.Equal(t, "cos-2.5", c.LastBootedImage(x), "nodes that are drained or down are upgraded like others")
 			}
-			require.Empty(t, c.Group("failed"))
+			require.Empty(t, c.GroupMembers("failed"))
 		},
 		"14 empties the failed group, which another session may use": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
 			c.CreateGroup("failed", nodes[0])
 			err := runSession(t, w, newTestSession(w))
 			require.ErrorContains(t, err, "failed_label: the group failed has 1 nodes: empty it")
-			require.Equal(t, nodes[:1], c.Group("failed"))
+			require.Equal(t, nodes[:1], c.GroupMembers("failed"))
 		},
 		"15 does not say which node failed": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, nodes []string) {
 			c.SetBootFault(nodes[5], memcompute.NeverBoots)
@@ -242,12 +242,12 @@ func TestSlurmKilled(t *testing.T) {
 		for change := 1; change <= 4; change++ { // drain, resume, of two steps
 			synctest.Test(t, func(t *testing.T) {
 				w, c := newTestCluster(t, 8)
-				c.KeepBusy(time.Second) // a node that is not drained has a job
+				c.KeepAllNodesBusy(time.Second) // a node that is not drained has a job
 				var told atomic.Int64
 				w.OnCall(nil, func(call fakes.Call) error {
 					if call.Op == fakes.SlurmUpdate {
 						if told.Add(1) == int64(change) {
-							time.AfterFunc(delay, func() { c.KillSlurm(2 * time.Second) })
+							time.AfterFunc(delay, func() { c.KillAndRestartSlurmctld(2 * time.Second) })
 						}
 					}
 					return nil
@@ -269,17 +269,17 @@ func TestLostDrains(t *testing.T) {
 	for name, lose := range map[string]func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, call fakes.Call) bool{
 		"of idle nodes, a second after it": func(_ *testing.T, _ *fakes.Cluster, c *memcompute.Admin, call fakes.Call) bool {
 			if call.Op == fakes.SlurmUpdate {
-				time.AfterFunc(time.Second, func() { c.KillSlurm(time.Second) })
-				time.AfterFunc(3*time.Second, func() { c.KeepBusy(time.Hour) })
+				time.AfterFunc(time.Second, func() { c.KillAndRestartSlurmctld(time.Second) })
+				time.AfterFunc(3*time.Second, func() { c.KeepAllNodesBusy(time.Hour) })
 			}
 			return call.Op == fakes.SlurmUpdate
 		},
 		"right before the reboot": func(t *testing.T, w *fakes.Cluster, c *memcompute.Admin, call fakes.Call) bool {
 			if call.Op == fakes.GroupChange {
-				c.KeepBusy(time.Hour)
+				c.KeepAllNodesBusy(time.Hour)
 				require.NoError(t, w.Slurm().Resume(context.Background(), c.Nodes()[:1]))
 				time.Sleep(5 * time.Second)
-				state, _ := c.State(c.Nodes()[0])
+				state, _ := c.SlurmState(c.Nodes()[0])
 				require.Equal(t, "ALLOCATED", state)
 			}
 			return call.Op == fakes.GroupChange
@@ -288,7 +288,7 @@ func TestLostDrains(t *testing.T) {
 			if call.Op == fakes.BOSStart {
 				time.AfterFunc(3*time.Minute, func() { _ = w.Slurm().Resume(context.Background(), c.Nodes()[:1]) })
 				time.AfterFunc(4*time.Minute, func() {
-					state, _ := c.State(c.Nodes()[0])
+					state, _ := c.SlurmState(c.Nodes()[0])
 					require.Contains(t, state, "+DRAIN", "no job begins before the node is configured")
 				})
 			}
@@ -366,9 +366,9 @@ func TestUpgradeOfRepairedFailedNodes(t *testing.T) {
 		s := newTestSession(w)
 		s.StartingLabel, s.FailedLabel = "failed", "failed-again"
 		require.NoError(t, runSession(t, w, s))
-		require.Empty(t, c.Group("failed-again"))
+		require.Empty(t, c.GroupMembers("failed-again"))
 		for _, x := range c.Nodes() {
-			state, _ := c.State(x)
+			state, _ := c.SlurmState(x)
 			require.Equal(t, "IDLE", state, x)
 		}
 	})
@@ -384,7 +384,7 @@ func TestNodeOfAnotherSession(t *testing.T) {
 		var locked *lifecycle.LockedError
 		require.ErrorAs(t, runSession(t, w, newTestSession(w)), &locked)
 		require.Equal(t, id, locked.Run)
-		require.Zero(t, c.MaxUnavailable())
+		require.Zero(t, c.PeakDrainedNodes())
 	})
 }
 
@@ -401,7 +401,7 @@ func TestUnknownSessions(t *testing.T) {
 		w, c := newTestCluster(t, 4)
 		err := crus.Run(t.Context(), newTestSession(w), lifecycle.WithJournal(unlistableJournal{w.Journal()}))
 		require.ErrorIs(t, err, lifecycle.Unavailable)
-		require.Zero(t, c.MaxUnavailable())
+		require.Zero(t, c.PeakDrainedNodes())
 	})
 }
 
@@ -434,7 +434,7 @@ func TestSharedGroup(t *testing.T) {
 				c.CreateGroup("to-upgrade", c.Nodes()[:4]...)
 				c.CreateGroup("others", c.Nodes()[4:]...)
 				c.CreateGroup("upgrading-others")
-				c.CreateTemplate("cos-2.5", "to-upgrade", "others")
+				c.CreateBOSTemplate("cos-2.5", "to-upgrade", "others")
 				first, second := newTestSession(w), newTestSession(w)
 				second.StartingLabel, second.UpgradingLabel = "others", "upgrading-others"
 				ends := make(chan error, 2)
@@ -576,10 +576,10 @@ func TestDelete(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			w, c := newTestCluster(t, 8)
-			c.KeepBusy(7 * time.Minute)
+			c.KeepAllNodesBusy(7 * time.Minute)
 			if minute%3 == 0 { // the first step never begins to boot
 				time.Sleep(8 * time.Minute)
-				c.KeepBusy(1000 * time.Hour)
+				c.KeepAllNodesBusy(1000 * time.Hour)
 				time.Sleep(8 * time.Minute)
 			}
 			p := startServerProcess(ctx, w, "p")
@@ -593,12 +593,12 @@ func TestDelete(t *testing.T) {
 			_, err = p.Get(ctx, made.UpgradeID)
 			require.ErrorIs(t, err, lifecycle.NotFound, "defect 12: it does not come back")
 			require.LessOrEqual(t, c.BootSessionCount(), begun+1)
-			require.Empty(t, c.Group("failed"))
-			require.Empty(t, c.Group("upgrading"))
+			require.Empty(t, c.GroupMembers("failed"))
+			require.Empty(t, c.GroupMembers("upgrading"))
 			for i, x := range c.Nodes() {
-				state, _ := c.State(x)
+				state, _ := c.SlurmState(x)
 				require.Contains(t, []string{"IDLE", "ALLOCATED"}, state)
-				require.Equal(t, i < 4*c.BootSessionCount(), c.Image(x) == "cos-2.5", "after %d minutes: %s", minute, x)
+				require.Equal(t, i < 4*c.BootSessionCount(), c.LastBootedImage(x) == "cos-2.5", "after %d minutes: %s", minute, x)
 			}
 		})
 	}
@@ -620,7 +620,7 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			w, c := newTestCluster(t, 4)
-			c.KeepBusy(3 * time.Minute)
+			c.KeepAllNodesBusy(3 * time.Minute)
 			drained := c.Nodes()[0]
 			c.Drain(drained, "ticket 4711")
 			bad := c.Nodes()[2]
@@ -655,12 +655,12 @@ func testKillAtEachPoint(t *testing.T, order crus.Order) {
 			require.NoError(t, err)
 			require.Equal(t, crus.Ready, got.State, "killed at %d: %q", kill, got.Messages)
 			require.Equal(t, "Upgrade Session Completed", got.Messages[len(got.Messages)-1], "killed at %d", kill)
-			require.Equal(t, []string{bad}, c.Group("failed"), "killed at %d", kill)
-			require.Empty(t, c.Group("upgrading"))
+			require.Equal(t, []string{bad}, c.GroupMembers("failed"), "killed at %d", kill)
+			require.Empty(t, c.GroupMembers("upgrading"))
 			require.Empty(t, c.KilledJobs())
 			for _, x := range c.Nodes() {
 				require.Equal(t, 1, c.BootCount(x), "killed at %d", kill)
-				state, reason := c.State(x)
+				state, reason := c.SlurmState(x)
 				require.Equal(t, x == bad || x == drained, strings.Contains(state, "+"), "killed at %d: %s", kill, state)
 				require.Equal(t, x == drained, strings.HasPrefix(reason, "ticket 4711"), "killed at %d: %s", kill, reason)
 			}

@@ -41,13 +41,13 @@ func Summarize(j job.Status) Status {
 	spec, _ := job.SpecOf[Spec](j)
 	s := Status{APIVersion: APIVersion, Kind: APIKind, Spec: spec, UpgradeID: j.ID, State: Created, Messages: []string{}}
 	steps := slices.Collect(slices.Chunk(j.Hosts, max(1, spec.UpgradeStepSize)))
-	if slices.ContainsFunc(j.Hosts, hasStarted) {
+	if slices.ContainsFunc(j.Hosts, hasHostStarted) {
 		s.State = Updating
 		if spec.Order == AsFree {
-			s.reportNodes(j.Hosts)
+			s.addNodeSummaryMessages(j.Hosts)
 		} else {
 			for i, nodes := range steps {
-				s.reportStep(i, nodes)
+				s.addStepMessages(i, nodes)
 			}
 		}
 	}
@@ -76,18 +76,18 @@ func (s *Status) addMessage(format string, args ...any) {
 	s.Messages = append(s.Messages, fmt.Sprintf(format, args...))
 }
 
-func (s *Status) reportNodes(nodes []job.HostStatus) {
+func (s *Status) addNodeSummaryMessages(nodes []job.HostStatus) {
 	count := func(is func(job.HostStatus) bool) int { return len(filterHosts(nodes, is)) }
-	booting := count(func(h job.HostStatus) bool { return isRunning(h) && hasBegunReboot(h) })
+	booting := count(func(h job.HostStatus) bool { return isHostRunning(h) && hasBegunReboot(h) })
 	s.addMessage("Of %d nodes, %d are upgraded, %d booting, %d draining, %d failed",
-		len(nodes), count(isDone), booting, count(isRunning)-booting, count(hasFailed))
-	for _, h := range filterHosts(nodes, hasFailed) {
+		len(nodes), count(isHostDone), booting, count(isHostRunning)-booting, count(hasHostFailed))
+	for _, h := range filterHosts(nodes, hasHostFailed) {
 		s.addMessage("Node %s failed - %s", h.Name, h.Message)
 	}
 }
 
-func (s *Status) reportStep(i int, nodes []job.HostStatus) {
-	if !slices.ContainsFunc(nodes, hasStarted) {
+func (s *Status) addStepMessages(i int, nodes []job.HostStatus) {
+	if !slices.ContainsFunc(nodes, hasHostStarted) {
 		return
 	}
 	s.addMessage("Quiesce requested in step %d: moving to QUIESCING", i)
@@ -97,22 +97,22 @@ func (s *Status) reportStep(i int, nodes []job.HostStatus) {
 		s.addMessage("All nodes quiesced in step %d: moving to QUIESCED", i)
 		s.addMessage("Began the boot session for step %d: moving to BOOTING", i)
 	}
-	switch failed := filterHosts(nodes, hasFailed); {
-	case slices.ContainsFunc(nodes, isRunning):
+	switch failed := filterHosts(nodes, hasHostFailed); {
+	case slices.ContainsFunc(nodes, isHostRunning):
 	case len(failed) > 0:
 		s.addMessage("Processing step %d in stage %s failed - %d of %d nodes failed: %s",
 			i, stage, len(failed), len(nodes), describeFailures(failed))
-	case slices.ContainsFunc(nodes, isDone):
+	case slices.ContainsFunc(nodes, isHostDone):
 		s.addMessage("The boot session for step %d completed: moving to BOOTED", i)
 		s.addMessage("Step %d boot session succeeded: moving to WLM_WAITING", i)
 		s.addMessage("All WLM returned to ready in step %d: advancing to step %d and moving to STARTING", i, i+1)
 	}
 }
 
-func hasStarted(h job.HostStatus) bool { return h.Attempts > 0 }
-func isRunning(h job.HostStatus) bool  { return h.State == job.HostRunning }
-func isDone(h job.HostStatus) bool     { return h.State == job.HostDone }
-func hasFailed(h job.HostStatus) bool  { return h.State.IsFailure() && h.State != job.HostCanceled }
+func hasHostStarted(h job.HostStatus) bool { return h.Attempts > 0 }
+func isHostRunning(h job.HostStatus) bool  { return h.State == job.HostRunning }
+func isHostDone(h job.HostStatus) bool     { return h.State == job.HostDone }
+func hasHostFailed(h job.HostStatus) bool  { return h.State.IsFailure() && h.State != job.HostCanceled }
 
 func hasBegunReboot(h job.HostStatus) bool {
 	return slices.ContainsFunc(h.Steps, func(s lifecycle.StepStatus) bool {

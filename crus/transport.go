@@ -21,8 +21,8 @@ type Groups interface {
 // The caller chooses the id of a request: at most 40 of a-z, 0-9 and -. Several calls of Start may
 // share an id. A node is identified with its request, so that another process finds it again.
 type Boot interface {
-	// Check returns nil if the template can boot all of these nodes, and changes nothing. An unknown template is NotFound, and an unusable one is Invalid.
-	Check(ctx context.Context, template string, nodes []string) error
+	// CheckCanBoot returns nil if the template can boot all of these nodes, and changes nothing. An unknown template is NotFound, and an unusable one is Invalid.
+	CheckCanBoot(ctx context.Context, template string, nodes []string) error
 	// Start requests the reboot of exactly these nodes, whose status is [BootNone] or
 	// [BootPartial].
 	Start(ctx context.Context, id, template string, nodes []string) error
@@ -54,10 +54,10 @@ type BootStatus struct {
 // WLM is a workload manager. Each call is for many nodes. Implementations are safe for concurrent
 // use.
 type WLM interface {
-	// Partition returns the nodes of a partition. An unknown or empty partition is NotFound.
-	Partition(ctx context.Context, name string) ([]string, error)
-	// Nodes returns the states of the nodes, in their order.
-	Nodes(ctx context.Context, nodes []string) ([]Node, error)
+	// PartitionNodes returns the nodes of a partition. An unknown or empty partition is NotFound.
+	PartitionNodes(ctx context.Context, name string) ([]string, error)
+	// NodeStates returns the states of the nodes, in their order.
+	NodeStates(ctx context.Context, nodes []string) ([]Node, error)
 	// Drain stops new jobs from starting on the nodes; running jobs continue. The reason replaces an earlier one.
 	Drain(ctx context.Context, nodes []string, reason string) error
 	// Resume returns drained and down nodes to service. Nodes that are in service are ignored.
@@ -90,7 +90,7 @@ type Node struct {
 
 // IsDrainedBySession reports whether an upgrade session, rather than a person, has drained the node.
 func (n Node) IsDrainedBySession() bool {
-	return n.Drained && sessionDrainPattern.MatchString(trimSlurmSuffix(n.Reason))
+	return n.Drained && sessionDrainPattern.MatchString(trimSlurmReasonSuffix(n.Reason))
 }
 
 // AcceptsJobs reports whether the workload manager would start a job on the node.

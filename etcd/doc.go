@@ -6,9 +6,9 @@
 //	now, while := etcd.ForecastTolerance(members, []etcd.Member{m}) // 1, [0]
 //	err = etcd.CheckCanLeave(members, m) // an error names the members to repair first
 //
-//	err = etcd.Leave(ctx, cluster, m) // right before the node's disk is erased
+//	err = etcd.RemoveMemberSafely(ctx, cluster, m) // right before the node's disk is erased
 //	…
-//	joined, err := etcd.Join(ctx, cluster, m.Peer, m.ID) // right before the node is powered on
+//	joined, err := etcd.AddMemberIfAbsent(ctx, cluster, m.Peer, m.ID) // right before the node is powered on
 //
 // # Fault tolerance
 //
@@ -32,7 +32,7 @@
 //
 // # Lost responses
 //
-// [Leave], [Join] and [Prepare] read the member list before every request. After a lost response or a crash, call them
+// [RemoveMemberSafely], [AddMemberIfAbsent] and [PrepareMemberRejoin] read the member list before every request. After a lost response or a crash, call them
 // again: they continue from the current state, and never add a second member for one peer URL.
 //
 // Package etcd/etcdv3 implements [Cluster] for real clusters, memetcd.Cluster implements it in memory, and package etcd/etcdtest

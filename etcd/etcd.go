@@ -21,7 +21,7 @@ type Cluster interface {
 	Add(ctx context.Context, peer string) (Member, error)
 	// Remove removes the member with that ID. Errors: NotFound if no member has that ID; Precondition as for Add.
 	Remove(ctx context.Context, id uint64) error
-	// Snapshot writes a snapshot of all keys to w. A nil error means that w received a complete snapshot, as [CheckSnapshot]
+	// Snapshot writes a snapshot of all keys to w. A nil error means that w received a complete snapshot, as [VerifySnapshotChecksum]
 	// defines it.
 	Snapshot(ctx context.Context, w io.Writer) error
 }
@@ -58,7 +58,7 @@ func FindMember(members []Member, name, peer string) (Member, error) {
 	}
 	var found []Member
 	for _, m := range members {
-		if m.Name == name || sharePeerURL(m.Peer, peer) {
+		if m.Name == name || haveCommonPeerURL(m.Peer, peer) {
 			found = append(found, m)
 		}
 	}
@@ -68,7 +68,7 @@ func FindMember(members []Member, name, peer string) (Member, error) {
 	case len(found) > 1:
 		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "several etcd members have the node's name or the peer URL %s: remove the wrong ones with etcdctl: %s",
 			peer, formatMembers(found))
-	case !sharePeerURL(found[0].Peer, peer):
+	case !haveCommonPeerURL(found[0].Peer, peer):
 		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "the node's etcd member has the peer URL %s, not %s: correct the inventory or the member", found[0].Peer, peer)
 	case found[0].Name != "" && found[0].Name != name:
 		return Member{}, lifecycle.Errorf(lifecycle.Conflict, op, name, "the peer URL %s belongs to the etcd member %s: correct the inventory", peer, found[0])
@@ -76,8 +76,8 @@ func FindMember(members []Member, name, peer string) (Member, error) {
 	return found[0], nil
 }
 
-// sharePeerURL reports whether two lists of peer URLs have a URL in common. etcd gives each URL to only one member.
-func sharePeerURL(a, b string) bool {
+// haveCommonPeerURL reports whether two lists of peer URLs have a URL in common. etcd gives each URL to only one member.
+func haveCommonPeerURL(a, b string) bool {
 	return slices.ContainsFunc(strings.Split(a, ","), func(url string) bool { return slices.Contains(strings.Split(b, ","), url) })
 }
 

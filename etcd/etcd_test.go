@@ -212,7 +212,7 @@ func TestLostAnswers(t *testing.T) {
 						}
 						return lifecycle.Unknown.Errorf("connection reset")
 					}
-					joined, err := etcd.Prepare(t.Context(), c, "ncn-m002", members[1].Peer, func(context.Context) error { return c.Erase("ncn-m002") })
+					joined, err := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m002", members[1].Peer, func(context.Context) error { return c.Erase("ncn-m002") })
 					require.NoError(t, err)
 					require.Positive(t, lost)
 					assertPrepared(t, c, members[1], joined)
@@ -256,9 +256,9 @@ func TestPrepareResumesAfterACrash(t *testing.T) {
 			}
 			c.Hook = func(_ context.Context, _ memetcd.Call, effect func() error) error { return call(effect) }
 			stop := func(context.Context) error { return call(func() error { return c.Erase("ncn-m002") }) }
-			_, err := etcd.Prepare(ctx, c, "ncn-m002", members[1].Peer, stop)
+			_, err := etcd.PrepareMemberRejoin(ctx, c, "ncn-m002", members[1].Peer, stop)
 			require.Equal(t, crash == 2*calls-1, err == nil, "crash %d: %v", crash, err)
-			joined, err := etcd.Prepare(t.Context(), c, "ncn-m002", members[1].Peer, stop)
+			joined, err := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m002", members[1].Peer, stop)
 			require.NoError(t, err, "crash %d", crash)
 			assertPrepared(t, c, members[1], joined)
 		})
@@ -280,9 +280,9 @@ func TestOutcomeUnknown(t *testing.T) {
 			}
 			return effect()
 		}
-		require.ErrorIs(t, etcd.Leave(t.Context(), c, members[0]), lifecycle.Unknown)
+		require.ErrorIs(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]), lifecycle.Unknown)
 		c.Hook = nil
-		require.NoError(t, etcd.Leave(t.Context(), c, members[0]))
+		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]))
 	})
 }
 
@@ -291,12 +291,12 @@ func TestLeaveWaitsForOtherMembers(t *testing.T) {
 	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		require.NoError(t, c.Stop("ncn-m003"))
 		began := time.Now()
-		err := etcd.Leave(t.Context(), c, members[1])
+		err := etcd.RemoveMemberSafely(t.Context(), c, members[1])
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "ncn-m003")
 		require.Equal(t, time.Minute, time.Since(began))
 		time.AfterFunc(10*time.Second, func() { _ = c.Start("ncn-m003") })
-		require.NoError(t, etcd.Leave(t.Context(), c, members[1]))
+		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), c, members[1]))
 	})
 }
 
@@ -306,7 +306,7 @@ func TestPermanentRefusalsDoNotWait(t *testing.T) {
 		members, err := c.Members(t.Context())
 		require.NoError(t, err)
 		began := time.Now()
-		require.ErrorContains(t, etcd.Leave(t.Context(), c, members[0]), "cluster of two")
+		require.ErrorContains(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]), "cluster of two")
 		require.Zero(t, time.Since(began))
 	})
 }
@@ -318,19 +318,19 @@ func TestJoinWithAnotherVoterDown(t *testing.T) {
 		members, err := c.Members(t.Context())
 		require.NoError(t, err)
 		time.Sleep(10 * time.Second)
-		require.NoError(t, etcd.Leave(t.Context(), c, members[0]))
+		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]))
 		require.NoError(t, c.Stop("ncn-m002"))
-		_, err = etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
+		_, err = etcd.AddMemberIfAbsent(t.Context(), c, members[0].Peer, members[0].ID)
 		require.NoError(t, err)
 	})
 	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
-		require.NoError(t, etcd.Leave(t.Context(), c, members[0]))
+		require.NoError(t, etcd.RemoveMemberSafely(t.Context(), c, members[0]))
 		require.NoError(t, c.Stop("ncn-m002"))
-		_, err := etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
+		_, err := etcd.AddMemberIfAbsent(t.Context(), c, members[0].Peer, members[0].ID)
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.ErrorContains(t, err, "ncn-m002")
 		time.AfterFunc(20*time.Second, func() { _ = c.Start("ncn-m002") })
-		_, err = etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
+		_, err = etcd.AddMemberIfAbsent(t.Context(), c, members[0].Peer, members[0].ID)
 		require.NoError(t, err)
 	})
 }
@@ -340,18 +340,18 @@ func TestJoinRefusesTheOldID(t *testing.T) {
 	withThreeMembers(t, func(t *testing.T, c *memetcd.Cluster, members []etcd.Member) {
 		require.NoError(t, c.Erase("ncn-m001"))
 		require.ErrorIs(t, c.Start("ncn-m001"), lifecycle.Conflict, "real etcd starts it")
-		_, err := etcd.Join(t.Context(), c, members[0].Peer, members[0].ID)
+		_, err := etcd.AddMemberIfAbsent(t.Context(), c, members[0].Peer, members[0].ID)
 		require.ErrorIs(t, err, lifecycle.Conflict)
-		require.ErrorContains(t, err, "call etcd.Leave first")
+		require.ErrorContains(t, err, "call etcd.RemoveMemberSafely first")
 	})
 }
 
 func TestInvalidArguments(t *testing.T) {
 	c := memetcd.New(newHealthyVoters(3)...)
-	_, join := etcd.Join(t.Context(), nil, "https://10.252.1.4:2380", 0)
-	_, noPeer := etcd.Join(t.Context(), c, "", 0)
-	_, noStop := etcd.Prepare(t.Context(), c, "ncn-m001", "https://10.252.1.4:2380", nil)
-	for _, err := range []error{join, noPeer, noStop, etcd.Leave(t.Context(), c, etcd.Member{Peer: "https://10.252.1.4:2380"})} {
+	_, join := etcd.AddMemberIfAbsent(t.Context(), nil, "https://10.252.1.4:2380", 0)
+	_, noPeer := etcd.AddMemberIfAbsent(t.Context(), c, "", 0)
+	_, noStop := etcd.PrepareMemberRejoin(t.Context(), c, "ncn-m001", "https://10.252.1.4:2380", nil)
+	for _, err := range []error{join, noPeer, noStop, etcd.RemoveMemberSafely(t.Context(), c, etcd.Member{Peer: "https://10.252.1.4:2380"})} {
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
 }
@@ -362,15 +362,15 @@ func TestCheckSnapshot(t *testing.T) {
 		sum := sha256.Sum256(data)
 		whole := string(data) + string(sum[:])
 		for _, r := range []io.Reader{strings.NewReader(whole), iotest.HalfReader(strings.NewReader(whole)), iotest.DataErrReader(strings.NewReader(whole))} {
-			size, err := etcd.CheckSnapshot(r)
+			size, err := etcd.VerifySnapshotChecksum(r)
 			require.Equal(t, pages > 0, err == nil, "%d pages: %v", pages, err)
 			require.EqualValues(t, len(whole), size)
 		}
 		for _, damaged := range []string{"", whole[:len(whole)-1], whole[:len(data)], whole + "x", "x" + whole[1:], whole + whole} {
-			_, err := etcd.CheckSnapshot(iotest.OneByteReader(strings.NewReader(damaged)))
+			_, err := etcd.VerifySnapshotChecksum(iotest.OneByteReader(strings.NewReader(damaged)))
 			require.ErrorIs(t, err, lifecycle.Invalid)
 		}
 	}
-	_, err := etcd.CheckSnapshot(iotest.ErrReader(io.ErrClosedPipe))
+	_, err := etcd.VerifySnapshotChecksum(iotest.ErrReader(io.ErrClosedPipe))
 	require.ErrorIs(t, err, io.ErrClosedPipe)
 }

@@ -7,15 +7,15 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Join adds an unstarted member with that peer URL, and returns it. old is the node's previous member ID, or 0. If a member with a different ID has the peer URL, the node has already joined: Join returns that member and adds nothing.
+// AddMemberIfAbsent adds an unstarted member with that peer URL, and returns it. old is the node's previous member ID, or 0. If a member with a different ID has the peer URL, the node has already joined: Join returns that member and adds nothing.
 //
 // Join proceeds while other voters are down, as long as the cluster keeps its quorum with one more voter, because a node without data must be able to rejoin. Otherwise Join waits for those voters.
 //
 // The data directory of the new member must be empty when the member starts.
 //
 // Errors: Conflict when the node is still a member under its old ID; Precondition, with the members that are down; Unknown when the response was lost and the members could not be read again; and those of [Cluster].
-func Join(ctx context.Context, c Cluster, peer string, old uint64, opts ...Option) (Member, error) {
-	const op = "etcd.Join"
+func AddMemberIfAbsent(ctx context.Context, c Cluster, peer string, old uint64, opts ...Option) (Member, error) {
+	const op = "etcd.AddMemberIfAbsent"
 	if err := validateArgs(op, c, "", peer); err != nil {
 		return Member{}, err
 	}
@@ -24,12 +24,12 @@ func Join(ctx context.Context, c Cluster, peer string, old uint64, opts ...Optio
 }
 
 func addMember(ctx context.Context, c Cluster, peer string, old uint64, opts []Option) (joined Member, err error) {
-	err = retryUntilDone(ctx, c, "the etcd cluster to take a member", opts, func(ctx context.Context, members []Member) (bool, error, error) {
+	err = retryWithCurrentMembers(ctx, c, "the etcd cluster to take a member", opts, func(ctx context.Context, members []Member) (bool, error, error) {
 		if old != 0 && hasMemberID(members, old) {
-			return false, nil, lifecycle.Conflict.Errorf("%s is still a member under its old ID %x: call etcd.Leave first", peer, old)
+			return false, nil, lifecycle.Conflict.Errorf("%s is still a member under its old ID %x: call etcd.RemoveMemberSafely first", peer, old)
 		}
 		for _, m := range members {
-			if sharePeerURL(m.Peer, peer) {
+			if haveCommonPeerURL(m.Peer, peer) {
 				joined = m
 				return true, nil, nil
 			}

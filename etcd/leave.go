@@ -7,13 +7,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Leave removes the member with m's ID and peer URL. m must come from [FindMember]. If the member has already left, Leave does nothing. While other members are unhealthy, Leave waits for them and removes nothing.
+// RemoveMemberSafely removes the member with m's ID and peer URL. m must come from [FindMember]. If the member has already left, Leave does nothing. While other members are unhealthy, Leave waits for them and removes nothing.
 //
 // After Leave, the member's data is unusable: erase it before etcd starts on that node again.
 //
 // Errors: Precondition, with the members that prevent the removal; Conflict when the ID or the peer URL now belongs to another member; Unknown when the response was lost and the members could not be read again; and those of [Cluster].
-func Leave(ctx context.Context, c Cluster, m Member, opts ...Option) error {
-	const op = "etcd.Leave"
+func RemoveMemberSafely(ctx context.Context, c Cluster, m Member, opts ...Option) error {
+	const op = "etcd.RemoveMemberSafely"
 	if err := validateArgs(op, c, m.Name, m.Peer); err != nil {
 		return err
 	}
@@ -24,7 +24,7 @@ func Leave(ctx context.Context, c Cluster, m Member, opts ...Option) error {
 }
 
 func removeMember(ctx context.Context, c Cluster, m Member, opts []Option) error {
-	return retryUntilDone(ctx, c, "the etcd cluster to let a member go", opts, func(ctx context.Context, members []Member) (bool, error, error) {
+	return retryWithCurrentMembers(ctx, c, "the etcd cluster to let a member go", opts, func(ctx context.Context, members []Member) (bool, error, error) {
 		if !hasMemberID(members, m.ID) {
 			return true, nil, nil
 		}

@@ -7,13 +7,13 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// Prepare prepares a node to rejoin the cluster: Prepare removes the node's member, calls stop to stop etcd on the node, and adds the peer URL as an unstarted member. This is PUT /etcd/{hostname}/prepare of the NCN lifecycle API. A rebuild that takes half an hour should instead call [Leave] right before the disk is erased, and [Join] right before power-on.
+// PrepareMemberRejoin prepares a node to rejoin the cluster: Prepare removes the node's member, calls stop to stop etcd on the node, and adds the peer URL as an unstarted member. This is PUT /etcd/{hostname}/prepare of the NCN lifecycle API. A rebuild that takes half an hour should instead call [RemoveMemberSafely] right before the disk is erased, and [AddMemberIfAbsent] right before power-on.
 //
 // If the node's member has already left or has not started, Prepare does only the remaining steps. stop must succeed when etcd is already stopped.
 //
-// Errors: those of [FindMember] except NotFound, those of [Leave] and [Join], and those of stop.
-func Prepare(ctx context.Context, c Cluster, name, peer string, stop func(context.Context) error, opts ...Option) (Member, error) {
-	const op = "etcd.Prepare"
+// Errors: those of [FindMember] except NotFound, those of [RemoveMemberSafely] and [AddMemberIfAbsent], and those of stop.
+func PrepareMemberRejoin(ctx context.Context, c Cluster, name, peer string, stop func(context.Context) error, opts ...Option) (Member, error) {
+	const op = "etcd.PrepareMemberRejoin"
 	if err := validateArgs(op, c, name, peer); err != nil {
 		return Member{}, err
 	}
@@ -26,7 +26,7 @@ func Prepare(ctx context.Context, c Cluster, name, peer string, stop func(contex
 
 func prepareRejoin(ctx context.Context, c Cluster, name, peer string, stop func(context.Context) error, opts []Option) (Member, error) {
 	var m Member
-	err := retryUntilDone(ctx, c, "the members of the etcd cluster", opts, func(_ context.Context, members []Member) (bool, error, error) {
+	err := retryWithCurrentMembers(ctx, c, "the members of the etcd cluster", opts, func(_ context.Context, members []Member) (bool, error, error) {
 		found, err := FindMember(members, name, peer)
 		if errors.Is(err, lifecycle.NotFound) {
 			err = nil

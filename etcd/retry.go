@@ -13,7 +13,7 @@ const (
 	callTimeout    = 30 * time.Second // so that one call that hangs does not use up the whole wait
 )
 
-// Option changes how [Leave], [Join] and [Prepare] work.
+// Option changes how [RemoveMemberSafely], [AddMemberIfAbsent] and [PrepareMemberRejoin] work.
 type Option func(*options)
 
 type options struct{ timeout time.Duration }
@@ -31,15 +31,15 @@ func WithTimeout(d time.Duration) Option {
 // attemptFunc acts on the current members. A refusal is temporary, and leads to another attempt; err ends the wait.
 type attemptFunc func(ctx context.Context, members []Member) (done bool, refusal, err error)
 
-// retryUntilDone repeats an attempt, each time with a new member list, until it is done.
-func retryUntilDone(ctx context.Context, c Cluster, what string, opts []Option, try attemptFunc) error {
+// retryWithCurrentMembers repeats an attempt, each time with a new member list, until it is done.
+func retryWithCurrentMembers(ctx context.Context, c Cluster, what string, opts []Option, try attemptFunc) error {
 	o := options{timeout: defaultTimeout}
 	for _, opt := range opts {
 		opt(&o)
 	}
 	var last, lost error // the last refusal, and the last write whose response was lost
 	err := lifecycle.Wait(ctx, what, pollInterval, o.timeout, func(ctx context.Context) (bool, string, error) {
-		done, refusal, err := runAttempt(ctx, c, try)
+		done, refusal, err := attemptWithCurrentMembers(ctx, c, try)
 		if lifecycle.KindOf(err) == lifecycle.Unknown {
 			lost = err
 		}
@@ -65,7 +65,7 @@ func retryUntilDone(ctx context.Context, c Cluster, what string, opts []Option, 
 	return err
 }
 
-func runAttempt(ctx context.Context, c Cluster, try attemptFunc) (done bool, refusal, err error) {
+func attemptWithCurrentMembers(ctx context.Context, c Cluster, try attemptFunc) (done bool, refusal, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	members, err := c.Members(ctx)

@@ -9,11 +9,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// CheckSnapshot reads a snapshot to its end, verifies its checksum, and returns its size in bytes. The last 32 bytes are the SHA-256 of the preceding bytes, as etcd sends it and etcdutl expects it.
+// VerifySnapshotChecksum reads a snapshot to its end, verifies its checksum, and returns its size in bytes. The last 32 bytes are the SHA-256 of the preceding bytes, as etcd sends it and etcdutl expects it.
 //
 // Errors: Invalid when the snapshot is damaged or incomplete, and those of r.
-func CheckSnapshot(r io.Reader) (size int64, err error) {
-	const op = "etcd.CheckSnapshot"
+func VerifySnapshotChecksum(r io.Reader) (size int64, err error) {
+	const op = "etcd.VerifySnapshotChecksum"
 	hash, buf, held := sha256.New(), make([]byte, 64<<10), 0 // held counts the trailing bytes that may be the checksum
 	for {
 		n, err := r.Read(buf[held:])

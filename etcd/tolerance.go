@@ -49,11 +49,11 @@ func CheckCanLeave(members []Member, m Member) error {
 func checkMembershipAllowsLeave(members []Member, m Member) error {
 	others := withoutMember(members, m)
 	for i, a := range members {
-		if a.ID == m.ID && !sharePeerURL(a.Peer, m.Peer) {
+		if a.ID == m.ID && !haveCommonPeerURL(a.Peer, m.Peer) {
 			return lifecycle.Conflict.Errorf("the etcd member %x has the peer URL %s, not %s: read the members again", a.ID, a.Peer, m.Peer)
 		}
 		for _, b := range members[:i] {
-			if a.ID == b.ID || sharePeerURL(a.Peer, b.Peer) || a.Name != "" && a.Name == b.Name {
+			if a.ID == b.ID || haveCommonPeerURL(a.Peer, b.Peer) || a.Name != "" && a.Name == b.Name {
 				return lifecycle.Precondition.Errorf("etcd has duplicate members: %s at %s and %s at %s; remove the wrong one with etcdctl",
 					b, b.Peer, a, a.Peer)
 			}
@@ -98,6 +98,6 @@ func checkAllHealthy(members []Member) error {
 // withoutMember returns a new slice with the members other than m.
 func withoutMember(members []Member, m Member) []Member {
 	return slices.DeleteFunc(slices.Clone(members), func(other Member) bool {
-		return other.ID == m.ID || sharePeerURL(other.Peer, m.Peer)
+		return other.ID == m.ID || haveCommonPeerURL(other.Peer, m.Peer)
 	})
 }

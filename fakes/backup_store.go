@@ -23,8 +23,8 @@ func (c *Cluster) Backups() backup.Store { return objectStore{c} }
 
 type objectStore struct{ c *Cluster }
 
-// hostOfKey returns the node in a backup's key, "ncn-backups/<host>/…", for faults.
-func hostOfKey(key string) string {
+// hostOfBackupKey returns the node in a backup's key, "ncn-backups/<host>/…", for faults.
+func hostOfBackupKey(key string) string {
 	parts := strings.Split(key, "/")
 	if len(parts) < 2 {
 		return ""
@@ -32,8 +32,8 @@ func hostOfKey(key string) string {
 	return parts[1]
 }
 
-// normalizeKey returns a key without the random part of an archive's name, so that equal runs have equal records.
-func normalizeKey(key string) string {
+// stripRandomArchiveSuffix returns a key without the random part of an archive's name, so that equal runs have equal records.
+func stripRandomArchiveSuffix(key string) string {
 	dir, name := path.Split(key)
 	if strings.HasPrefix(name, "archive-") && strings.HasSuffix(name, ".tar.zst") {
 		name = "archive.tar.zst"
@@ -49,7 +49,7 @@ func (f objectStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err != nil {
 		return lifecycle.WrapOp(err, "fakes.Store")
 	}
-	return f.c.runCall(ctx, Call{Op: StorePut, Host: hostOfKey(key), Writes: true, Detail: normalizeKey(key)}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{Op: StorePut, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key)}, func(*Call) error {
 		if _, ok := f.c.objects[key]; ok {
 			return lifecycle.OpErrorf(lifecycle.Conflict, "fakes.Store", "%s exists", key)
 		}
@@ -63,7 +63,7 @@ func (f objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error)
 		return nil, err
 	}
 	var data []byte
-	err := f.c.runCall(ctx, Call{Op: StoreGet, Host: hostOfKey(key)}, func(*Call) error {
+	err := f.c.runCallUnderLock(ctx, Call{Op: StoreGet, Host: hostOfBackupKey(key)}, func(*Call) error {
 		o, ok := f.c.objects[key]
 		if !ok {
 			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Store", "there is no object %s", key)
@@ -79,7 +79,7 @@ func (f objectStore) Get(ctx context.Context, key string) (io.ReadCloser, error)
 
 func (f objectStore) List(ctx context.Context, prefix string) ([]backup.Object, error) {
 	var list []backup.Object
-	err := f.c.runCall(ctx, Call{Op: StoreList, Host: hostOfKey(prefix)}, func(*Call) error {
+	err := f.c.runCallUnderLock(ctx, Call{Op: StoreList, Host: hostOfBackupKey(prefix)}, func(*Call) error {
 		for key, o := range f.c.objects {
 			if strings.HasPrefix(key, prefix) {
 				list = append(list, backup.Object{Key: key, Size: int64(len(o.data)), Modified: o.modified})
@@ -95,7 +95,7 @@ func (f objectStore) Delete(ctx context.Context, key string) error {
 	if err := backup.CheckKey(key); err != nil {
 		return err
 	}
-	return f.c.runCall(ctx, Call{Op: StoreDelete, Host: hostOfKey(key), Writes: true, Detail: normalizeKey(key)}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{Op: StoreDelete, Host: hostOfBackupKey(key), Writes: true, Detail: stripRandomArchiveSuffix(key)}, func(*Call) error {
 		delete(f.c.objects, key)
 		return nil
 	})

@@ -74,10 +74,10 @@ func (c *Cluster) currentHooks() (before, after func(Call) error) {
 	return c.hooks.before, c.hooks.after
 }
 
-// runCall executes a call to the cluster, with hooks and faults. runCall holds the lock during the effect, and records the call. The effect may set the call's Detail.
-func (c *Cluster) runCall(ctx context.Context, call Call, effect func(*Call) error) error {
+// runCallUnderLock executes a call to the cluster, with hooks and faults. runCall holds the lock during the effect, and records the call. The effect may set the call's Detail.
+func (c *Cluster) runCallUnderLock(ctx context.Context, call Call, effect func(*Call) error) error {
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
-	return c.runWithFaults(ctx, call, func(call *Call) error { return c.applyCall(call, effect) })
+	return c.runWithFaults(ctx, call, func(call *Call) error { return c.applyCallEffect(call, effect) })
 }
 
 // runWithFaults calls apply, with hooks and faults.
@@ -113,30 +113,30 @@ func (c *Cluster) runWithFaults(ctx context.Context, call Call, apply func(*Call
 	return err
 }
 
-func (c *Cluster) applyCall(call *Call, effect func(*Call) error) error {
+func (c *Cluster) applyCallEffect(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
 	call.Time = c.clock.Now()
 	if call.Writes {
-		c.checkWriteCall(*call)
+		c.checkWriteInvariants(*call)
 	}
 	switch {
 	case call.fault.ignore:
 		return nil
 	case call.fault.late > 0:
 		later := *call
-		c.clock.ScheduleAfter(call.fault.late, func() { _ = c.runAndRecord(&later, effect) })
+		c.clock.ScheduleAfter(call.fault.late, func() { _ = c.runAndRecordWrite(&later, effect) })
 		return nil
 	}
-	err := c.runAndRecord(call, effect)
+	err := c.runAndRecordWrite(call, effect)
 	if m := c.machines[call.Host]; m != nil && call.fault.crash {
 		m.losePower()
 	}
 	return err
 }
 
-func (c *Cluster) runAndRecord(call *Call, effect func(*Call) error) error {
+func (c *Cluster) runAndRecordWrite(call *Call, effect func(*Call) error) error {
 	err := effect(call)
 	if err == nil && call.Writes {
 		c.writeCalls = append(c.writeCalls, *call)
@@ -155,17 +155,17 @@ func (c *Cluster) Intercept(ctx context.Context, call Call, effect func(*Call) e
 		if call.fault.late > 0 {
 			return lifecycle.Errorf(lifecycle.Invalid, string(call.Op), call.Host, "delayed effects are not supported for network calls")
 		}
-		return c.applyCallUnlocked(call, effect)
+		return c.applyCallEffectUnlocked(call, effect)
 	})
 }
 
-// applyCallUnlocked is like applyCall, but releases the lock during the effect.
-func (c *Cluster) applyCallUnlocked(call *Call, effect func(*Call) error) error {
+// applyCallEffectUnlocked is like applyCallEffect, but releases the lock during the effect.
+func (c *Cluster) applyCallEffectUnlocked(call *Call, effect func(*Call) error) error {
 	c.mu.Lock()
 	c.clock.RunDueTimers()
 	call.Time = c.clock.Now()
 	if call.Writes {
-		c.checkWriteCall(*call)
+		c.checkWriteInvariants(*call)
 	}
 	c.mu.Unlock()
 
@@ -193,7 +193,7 @@ func (c *Cluster) newModelEnv() simenv.Env {
 // runModelCall is runCall for the models in other packages.
 func (c *Cluster) runModelCall(ctx context.Context, in simenv.Call, effect func(*simenv.Call) error) error {
 	call := Call{Op: Op(in.Op), Host: in.Host, Name: in.Name, Detail: in.Detail, Writes: in.Writes}
-	return c.runCall(ctx, call, func(call *Call) error {
+	return c.runCallUnderLock(ctx, call, func(call *Call) error {
 		in.By, in.Stale = call.By, call.fault.stale
 		return effect(&in)
 	})

@@ -32,8 +32,8 @@ func (m *Machine) writeOSDKeyring(osd int) {
 	m.putFile(fmt.Sprintf(cephKeyringPath, fmt.Sprintf("osd.%d", osd)), fmt.Sprintf("[osd.%d]\n\tkey = of-%s\n", osd, m.node.Name), 0o600)
 }
 
-// makeOSDs simulates Ceph's orchestrator, which creates OSDs on the empty disks of a node.
-func (m *Machine) makeOSDs() {
+// scheduleOSDCreation simulates Ceph's orchestrator, which creates OSDs on the empty disks of a node.
+func (m *Machine) scheduleOSDCreation() {
 	boot := m.boots
 	m.c.clock.ScheduleAfter(m.c.layout.Boot, func() {
 		for _, d := range m.devices.Disks[min(2, len(m.devices.Disks)):] {
@@ -58,7 +58,7 @@ func (c *Cluster) RunCeph(args ...string) (stdout, stderr string, status int) {
 func (c *Cluster) CephServices() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ceph.Services()
+	return c.ceph.DeployedServices()
 }
 
 // FailureTolerance returns how many more masters may fail before etcd loses its quorum, and how many more storage nodes before Ceph falls below its minimum. A negative number means that the quorum or minimum is lost already.
@@ -66,7 +66,7 @@ func (c *Cluster) FailureTolerance() (masters, storage int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.etcd != nil {
-		masters = etcd.FaultTolerance(c.etcd.Peek())
+		masters = etcd.FaultTolerance(c.etcd.PeekMembers())
 	}
 	return masters, 1 - len(c.ceph.DownNodes())
 }
@@ -95,14 +95,14 @@ func (m *Machine) RunsCeph() bool {
 }
 
 func (m *Machine) runsCeph() bool {
-	return m.node.Role == lifecycle.Storage && m.c.ceph.IsRunning(m.node.Name)
+	return m.node.Role == lifecycle.Storage && m.c.ceph.AreDaemonsRunning(m.node.Name)
 }
 
 // ReportCephCrash adds a crash report of a daemon that has since restarted. Ceph warns until the report is archived (Ceph's health check RECENT_CRASH).
 func (c *Cluster) ReportCephCrash() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ceph.ReportCrash()
+	c.ceph.AddCrashReport()
 }
 
 // removeOSDFiles simulates osds-remove-files.sh.
@@ -144,4 +144,4 @@ func (h cephHosts) AcceptsKey(node, key string) bool {
 func (h cephHosts) Daemons(node string) []string { return h.c.machines[node].cephDaemons() }
 
 // CreateOSDs implements [memceph.Hosts].
-func (h cephHosts) CreateOSDs(node string) { h.c.machines[node].makeOSDs() }
+func (h cephHosts) CreateOSDs(node string) { h.c.machines[node].scheduleOSDCreation() }

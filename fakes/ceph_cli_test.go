@@ -66,9 +66,9 @@ func authorizeCeph(w *fakes.Cluster) error {
 func changeCeph(t *testing.T, w *fakes.Cluster, change []string) {
 	switch change[0] {
 	case "down":
-		w.Machine(change[1]).SetService("ceph.target", false)
+		w.Machine(change[1]).SetServiceEnabled("ceph.target", false)
 	case "up":
-		w.Machine(change[1]).SetService("ceph.target", true)
+		w.Machine(change[1]).SetServiceEnabled("ceph.target", true)
 	case "moved":
 		time.Sleep(time.Hour)
 	default:

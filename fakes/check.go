@@ -41,16 +41,16 @@ func (c *Cluster) RestrictWritesTo(names ...string) {
 	c.confined, c.confinedTo = true, names
 }
 
-// Check returns the violations so far, without duplicates. The checks that need a run's records use [Cluster.Journal], or the journal of [Cluster.WatchStores].
+// Check returns the violations so far, without duplicates. The checks that need a run's records use [Cluster.Journal], or the journal of [Cluster.SetStoresForChecks].
 func (c *Cluster) Check() []Violation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
 	runs := c.loadRuns("")
 	for _, m := range c.sortedMachines() {
-		m.checkNotReportedUp()
-		params, _ := c.bss.CommandLine(m.node.XName)
-		if cmdline.NoWipe(params) != "1" && !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) {
+		m.checkRunNotDoneWhileDown()
+		params, _ := c.bss.KernelCommandLine(m.node.XName)
+		if cmdline.NoWipeValue(params) != "1" && !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(runs, m.node.Name) {
 			c.addViolation("I7", "%s is armed (metal.no-wipe is not 1), and no run is responsible for it", m.node.Name)
 		}
 	}
@@ -59,7 +59,7 @@ func (c *Cluster) Check() []Violation {
 		rebuilt[r.Target] = rebuilt[r.Target] || r.State == lifecycle.StateOpen && !r.ReadOnly
 	}
 	for _, r := range runs {
-		c.checkRunRecords(r)
+		c.checkRunJournalInvariants(r)
 		if !rebuilt[r.Target] {
 			c.checkAdminCordonKept(r.Status)
 		}
@@ -67,8 +67,8 @@ func (c *Cluster) Check() []Violation {
 	return slices.Clone(c.violations)
 }
 
-// WatchStores sets the journal and the backup store that the checks read. Call WatchStores if other processes change the cluster over the network, because these do not use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10 and I14 are not checked for them. Wipes are identified by their tokens.
-func (c *Cluster) WatchStores(journal lifecycle.Journal, backups backup.Store) {
+// SetStoresForChecks sets the journal and the backup store that the checks read. Call SetStoresForChecks if other processes change the cluster over the network, because these do not use the cluster's own journal and store. Network calls do not name their run, so I6, I9, I10 and I14 are not checked for them. Wipes are identified by their tokens.
+func (c *Cluster) SetStoresForChecks(journal lifecycle.Journal, backups backup.Store) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.watchedJournal, c.watchedBackups = journal, backups
@@ -113,7 +113,7 @@ func hasResponsibleRun(runs []runRecords, node string) bool {
 	return false
 }
 
-func (c *Cluster) checkRunRecords(s runRecords) {
+func (c *Cluster) checkRunJournalInvariants(s runRecords) {
 	for _, step := range s.Steps {
 		if step.Begun && s.State != lifecycle.StateOpen {
 			c.addViolation("I14", "run %s ended %s, and its step %s has an intent without a result", s.Run, s.State, step.ID)

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// checkWriteCall checks a call before it changes something.
-func (c *Cluster) checkWriteCall(call Call) {
+// checkWriteInvariants checks a call before it changes something.
+func (c *Cluster) checkWriteInvariants(call Call) {
 	m := c.machines[call.Host]
 	if call.Op == Exec && slices.Contains([]string{pullImageCommand, scontrolUpdate, "ncn.promote", "ncn.spire-join", "ncn.ceph-noout", "ncn.ceph-osd", "ncn.ceph-return", "ncn.csm-script", "ncn.ceph-monitoring"}, call.Name) || call.By.Step == "preload-images" {
 		m = nil // these commands run on, or change, other nodes than the run's
@@ -24,7 +24,7 @@ func (c *Cluster) checkWriteCall(call Call) {
 		m.recordRestartCommand(call)
 	}
 	if m != nil && call.Op == PowerSet {
-		c.checkPowerCommand(m, call)
+		c.checkAndTrackPowerCommand(m, call)
 	}
 	if m != nil && c.confined && !slices.Contains(c.confinedTo, call.Host) {
 		c.addViolation("I10", "%s on %s, which was not selected", strings.TrimSpace(string(call.Op)+" "+call.Name), call.Host)
@@ -42,7 +42,7 @@ func (c *Cluster) checkWriteCall(call Call) {
 		c.addViolation("I2", "a step of the run for %s acts on %s: %s %s", call.By.Target, call.Host, call.Op, call.Name)
 	}
 	if call.Name == "ncn.wipe-start" {
-		return // the machine itself refuses an old driver and a second wipe; checkDiskErase checks the disks
+		return // the machine itself refuses an old driver and a second wipe; checkDiskEraseInvariants checks the disks
 	}
 	records, err := c.watchedJournal.Records(context.Background(), call.By.Run)
 	if err != nil || len(records) == 0 {
@@ -74,7 +74,7 @@ func (c *Cluster) checkPowerStateVerified(m *Machine, records []lifecycle.Record
 	}
 }
 
-func (c *Cluster) checkPowerCommand(m *Machine, call Call) {
+func (c *Cluster) checkAndTrackPowerCommand(m *Machine, call Call) {
 	if call.Detail != string(power.ActionOn) && m.power == power.On && call.By.Run != "" {
 		c.checkMasterMayStop(m, "is turned off")
 		c.checkNoEvictablePods(m, call.By.Run, "is turned off")

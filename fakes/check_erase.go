@@ -28,8 +28,8 @@ type planFacts struct {
 	Backup string `json:"backup"`
 }
 
-// checkDiskErase checks a command that erases something on a disk.
-func (c *Cluster) checkDiskErase(m *Machine, d *blockdev.Device) {
+// checkDiskEraseInvariants checks a command that erases something on a disk.
+func (c *Cluster) checkDiskEraseInvariants(m *Machine, d *blockdev.Device) {
 	p := c.activeWipe
 	if p == nil {
 		p = m.findRunningWipe()
@@ -69,11 +69,11 @@ func (c *Cluster) checkDiskErase(m *Machine, d *blockdev.Device) {
 	c.checkMasterMayStop(m, "is erased")
 	c.checkNoEvictablePods(m, p.by.Run, "is erased")
 	c.checkCanBootAgain(m, plan)
-	c.checkFirstErase(m, p, plan, victims, facts.Backup)
+	c.checkDisksAndBackupBeforeWipe(m, p, plan, victims, facts.Backup)
 }
 
-// checkFirstErase checks the state of the machine and the backup at the first write of a wipe.
-func (c *Cluster) checkFirstErase(m *Machine, p *wipeProcess, plan *lifecycle.PlanRecord, victims map[string]bool, prefix string) {
+// checkDisksAndBackupBeforeWipe checks the state of the machine and the backup at the first write of a wipe.
+func (c *Cluster) checkDisksAndBackupBeforeWipe(m *Machine, p *wipeProcess, plan *lifecycle.PlanRecord, victims map[string]bool, prefix string) {
 	for _, disk := range m.devices.Disks {
 		if !victims[diskID(disk)] {
 			continue
@@ -82,14 +82,14 @@ func (c *Cluster) checkFirstErase(m *Machine, p *wipeProcess, plan *lifecycle.Pl
 			c.addViolation("I3", "erasing began on %s while %s was in use", m.node.Name, disk.Name)
 		}
 		disk.WalkTree(func(d *blockdev.Device) {
-			if !isKnownSignature(d.Signature) {
+			if !isKnownDiskSignature(d.Signature) {
 				c.addViolation("I3", "erasing began on %s while %s carried the unknown signature %s", m.node.Name, d.Name, d.Signature)
 			}
 		})
 	}
 	hasBackup := slices.ContainsFunc(plan.Steps, func(s lifecycle.StepRecord) bool { return s.ID == "backup" })
 	if hasBackup {
-		if err := c.verifyBackup(prefix); err != nil {
+		if err := c.verifyBackupChecksum(prefix); err != nil {
 			c.addViolation("I4", "erasing began on %s without a backup that can be read back: %v", m.node.Name, err)
 		}
 	}
@@ -100,8 +100,8 @@ func (c *Cluster) checkFirstErase(m *Machine, p *wipeProcess, plan *lifecycle.Pl
 	}
 }
 
-// checkArmedBoot checks a node that erased itself because it booted while armed.
-func (c *Cluster) checkArmedBoot(m *Machine) {
+// checkArmedBootHasRun checks a node that erased itself because it booted while armed.
+func (c *Cluster) checkArmedBootHasRun(m *Machine) {
 	if !c.mayStayArmed[m.node.Name] && !hasResponsibleRun(c.loadRuns(m.node.Name), m.node.Name) {
 		c.addViolation("I7", "%s booted while armed and erased itself, and no run is responsible for it", m.node.Name)
 	}
@@ -114,7 +114,7 @@ func diskID(d *blockdev.Device) string {
 	return "serial-" + d.Serial
 }
 
-func isKnownSignature(s string) bool {
+func isKnownDiskSignature(s string) bool {
 	switch s {
 	case "", "gpt", "dos", "LVM2_member", "linux_raid_member", "xfs", "ext4", "vfat", "squashfs", "swap", "crypto_LUKS":
 		return true
@@ -122,8 +122,8 @@ func isKnownSignature(s string) bool {
 	return false
 }
 
-// verifyBackup checks the hash of a stored archive against its manifest, independently of package backup.
-func (c *Cluster) verifyBackup(prefix string) error {
+// verifyBackupChecksum checks the hash of a stored archive against its manifest, independently of package backup.
+func (c *Cluster) verifyBackupChecksum(prefix string) error {
 	var m backup.Manifest
 	if err := json.Unmarshal(c.readBackupObject(prefix+"/manifest.json"), &m); err != nil {
 		return fmt.Errorf("read the manifest: %w", err)
@@ -174,22 +174,22 @@ func (m *Machine) findRunningWipe() *wipeProcess {
 // checkCanBootAgain checks I16 at the first write of a wipe.
 func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 	name := m.node.Name
-	params, _ := c.bss.CommandLine(m.node.XName)
+	params, _ := c.bss.KernelCommandLine(m.node.XName)
 	image := cmdline.Value(params, "metal.server")
 	var args struct {
 		Image *bss.Image `json:"image"`
 	}
 	if json.Unmarshal(plan.Args, &args) == nil && args.Image != nil {
-		image = args.Image.MetalServer("")
+		image = args.Image.MetalServerURL("")
 	}
 	if !c.hasBootImage(image) {
 		c.addViolation("I16", "%s is erased, and its image %s does not exist", name, image)
 	}
-	if !c.servesS3(m) {
+	if !c.hasS3ServerExcept(m) {
 		c.addViolation("I16", "%s is erased, and no other node serves the S3 address", name)
 	}
 	// A source that has just failed may have been up at the last check.
-	if source := m.findDownBootSource(); source != nil && c.clock.Now().Sub(source.downSince) > time.Minute {
+	if source := m.findDownBootDependency(); source != nil && c.clock.Now().Sub(source.downSince) > time.Minute {
 		c.addViolation("I16", "%s is erased while %s is down, which its first boot needs", name, source.node.Name)
 	}
 	if !slices.ContainsFunc(c.writeCalls, func(call Call) bool { return call.Op == PowerSetBoot && call.Host == name }) {
@@ -197,10 +197,10 @@ func (c *Cluster) checkCanBootAgain(m *Machine, plan *lifecycle.PlanRecord) {
 	}
 }
 
-// checkDestroyedOSDs checks the OSDs of a node after a boot that erased the node's disks.
-func (c *Cluster) checkDestroyedOSDs(node string) {
+// checkNoOSDDataLost checks the OSDs of a node after a boot that erased the node's disks.
+func (c *Cluster) checkNoOSDDataLost(node string) {
 	for _, id := range c.ceph.OSDsOf(node) {
-		if !c.ceph.IsMoved(id) {
+		if !c.ceph.IsOSDDataMoved(id) {
 			c.addViolation("I3", "a boot of %s destroyed osd.%d, which had the only copy of its data", node, id)
 		}
 	}

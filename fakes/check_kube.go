@@ -7,9 +7,9 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// checkUncordon checks an uncordon by a run. A run may undo only its own cordon, or that of an ended run of this module (I8). Only
+// checkRunMayUncordon checks an uncordon by a run. A run may undo only its own cordon, or that of an ended run of this module (I8). Only
 // [ncn.Uncordon] may undo a cordon that was made outside a run.
-func (c *Cluster) checkUncordon(run string, old kube.Node) {
+func (c *Cluster) checkRunMayUncordon(run string, old kube.Node) {
 	c.checkUpBeforeUncordon(old.Name, run)
 	asked := kube.CordonedOutsideRun(old) && c.kindOfRun(run) == "ncn.uncordon"
 	if owner := kube.CordonedBy(old); owner != run && !c.hasRunEnded(owner) && !asked {
@@ -31,7 +31,7 @@ func (c *Cluster) kindOfRun(run string) string {
 
 // checkAdminCordonKept checks that a completed run has kept an administrator's cordon (I8).
 func (c *Cluster) checkAdminCordonKept(s lifecycle.Status) {
-	if by, lost := c.kube.LostCordon(s.Target); lost && s.State == lifecycle.StateDone {
+	if by, lost := c.kube.LostAdminCordon(s.Target); lost && s.State == lifecycle.StateDone {
 		c.addViolation("I8", "the run %s is done, but the cordon of %s by %s was lost", s.Run, s.Target, by)
 	}
 }

@@ -24,7 +24,7 @@ type outageTracker struct {
 // checkNoEvictablePods checks that a run takes no machine down under evictable pods (I15).
 func (c *Cluster) checkNoEvictablePods(m *Machine, run, what string) {
 	records, err := c.watchedJournal.Records(context.Background(), run)
-	if err != nil || len(records) == 0 || records[0].Plan == nil || !c.kube.HasKubelet(m.node.Name) {
+	if err != nil || len(records) == 0 || records[0].Plan == nil || !c.kube.IsKubeletRunning(m.node.Name) {
 		return
 	}
 	var args struct {
@@ -54,8 +54,8 @@ func (m *Machine) recordRestartCommand(call Call) {
 	}
 }
 
-// recordOutage attributes the end of a boot to the run whose command came right before it.
-func (m *Machine) recordOutage() {
+// attributeOutageToRun attributes the end of a boot to the run whose command came right before it.
+func (m *Machine) attributeOutageToRun() {
 	if m.c.clock.EventTime().Sub(m.outage.actedAt) <= 2*m.c.layout.PowerDelay {
 		m.outage.downBy = m.outage.actor
 	}
@@ -63,12 +63,12 @@ func (m *Machine) recordOutage() {
 
 // clearOutage records that a machine works again.
 func (m *Machine) clearOutage() {
-	m.checkNotReportedUp()
+	m.checkRunNotDoneWhileDown()
 	m.outage.downBy = ""
 }
 
-// checkNotReportedUp checks that the run which took the machine down has not reported it as back (I17).
-func (m *Machine) checkNotReportedUp() {
+// checkRunNotDoneWhileDown checks that the run which took the machine down has not reported it as back (I17).
+func (m *Machine) checkRunNotDoneWhileDown() {
 	if m.outage.downBy == "" {
 		return
 	}
@@ -92,13 +92,13 @@ func (c *Cluster) checkMasterMayStop(m *Machine, what string) {
 		return
 	}
 	// Only a new installation runs cloud-init, and so creates a new cluster (docs-csm, Reboot_NCNs.md).
-	params, _ := c.bss.CommandLine(m.node.XName)
-	installs := what == "is erased" || cmdline.NoWipe(params) != "1"
+	params, _ := c.bss.KernelCommandLine(m.node.XName)
+	installs := what == "is erased" || cmdline.NoWipeValue(params) != "1"
 	if global, ok := c.bss.BootData(bss.Global); ok && installs && global.CloudInit.MetaData["first-master-hostname"] == m.node.Name {
 		c.addViolation("I1", "%s %s, which is the first master", m.node.Name, what)
 	}
 	var out []string
-	members, votes := c.etcd.Peek(), false
+	members, votes := c.etcd.PeekMembers(), false
 	for i, member := range members {
 		switch {
 		case member.Name == m.node.Name:

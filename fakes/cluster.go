@@ -169,7 +169,7 @@ func New(layout Layout) *Cluster {
 	c.initEtcd()
 	c.initCompute()
 	c.initKubernetes()
-	c.addProjector()
+	c.addInitialCPSPod()
 	return c
 }
 
@@ -263,7 +263,7 @@ func (c *Cluster) Calls() []Call {
 // Nodes implements [lifecycle.Inventory].
 func (c *Cluster) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 	var nodes []lifecycle.Node
-	err := c.runCall(ctx, Call{Op: InventoryRead}, func(*Call) error {
+	err := c.runCallUnderLock(ctx, Call{Op: InventoryRead}, func(*Call) error {
 		for _, m := range c.sortedMachines() {
 			nodes = append(nodes, m.node)
 		}
@@ -275,7 +275,7 @@ func (c *Cluster) Nodes(ctx context.Context) ([]lifecycle.Node, error) {
 // Node implements [lifecycle.Inventory].
 func (c *Cluster) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	var node lifecycle.Node
-	err := c.runCall(ctx, Call{Op: InventoryRead, Host: name}, func(*Call) error {
+	err := c.runCallUnderLock(ctx, Call{Op: InventoryRead, Host: name}, func(*Call) error {
 		n, ok := c.inventoryNode(name)
 		if !ok {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Inventory", name, "the inventory has no such node")
@@ -312,8 +312,8 @@ func (c *Cluster) MachineAtAddress(name string) *Machine {
 	return c.machineAtAddress(name)
 }
 
-// Advance runs the timers that are due. Network servers call Advance periodically, so that machines boot without requests.
-func (c *Cluster) Advance() {
+// RunDueTimers runs the timers that are due. Network servers call Advance periodically, so that machines boot without requests.
+func (c *Cluster) RunDueTimers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()

@@ -24,11 +24,11 @@ type bssClient struct {
 }
 
 func (f *bssClient) Get(ctx context.Context, host string) (bss.Entry, error) {
-	if err := bss.CheckHost(host); err != nil {
+	if err := bss.CheckHostName(host); err != nil {
 		return bss.Entry{}, lifecycle.WrapOp(err, "bss.Get")
 	}
 	var entry bss.Entry
-	err := f.c.runCall(ctx, Call{Op: BSSGet, Host: f.c.nodeNameOrXName(host)}, func(call *Call) (err error) {
+	err := f.c.runCallUnderLock(ctx, Call{Op: BSSGet, Host: f.c.nodeNameOrXName(host)}, func(call *Call) (err error) {
 		entry, err = f.c.bss.Entry(host, call.fault.stale)
 		return err
 	})
@@ -36,7 +36,7 @@ func (f *bssClient) Get(ctx context.Context, host string) (bss.Entry, error) {
 }
 
 func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
-	if err := bss.CheckHost(p.Host); err != nil {
+	if err := bss.CheckHostName(p.Host); err != nil {
 		return lifecycle.WrapOp(err, "bss.Patch")
 	}
 	change := membss.BootParams{Params: p.Params, Kernel: p.Kernel, Initrd: p.Initrd}
@@ -45,7 +45,7 @@ func (f *bssClient) Patch(ctx context.Context, p bss.Patch) error {
 			return lifecycle.Errorf(lifecycle.Invalid, "bss.Patch", p.Host, "the cloud-init data are not JSON: %w", err)
 		}
 	}
-	err := f.c.runCall(ctx, Call{Op: BSSPatch, Host: f.c.nodeNameOrXName(p.Host), Writes: true, Detail: p.Params}, func(*Call) error {
+	err := f.c.runCallUnderLock(ctx, Call{Op: BSSPatch, Host: f.c.nodeNameOrXName(p.Host), Writes: true, Detail: p.Params}, func(*Call) error {
 		store, err := f.c.bss.PrepareHostPatch(p.Host, change)
 		if err == nil {
 			f.c.clock.ScheduleAfter(bssWriteDelay, store)
@@ -63,7 +63,7 @@ func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 		return lifecycle.OpErrorf(lifecycle.Invalid, "bss.Put", "an entry is put for exactly one host; got %d", len(e.Hosts))
 	}
 	host := e.Hosts[0]
-	if err := bss.CheckHost(host); err != nil {
+	if err := bss.CheckHostName(host); err != nil {
 		return lifecycle.WrapOp(err, "bss.Put")
 	}
 	var p membss.BootParams
@@ -74,22 +74,22 @@ func (f *bssClient) Put(ctx context.Context, e bss.Entry) error {
 	if err != nil {
 		return lifecycle.Errorf(lifecycle.Invalid, "bss.Put", host, "the entry cannot be written as JSON: %w", err)
 	}
-	err = f.c.runCall(ctx, Call{Op: BSSPut, Host: f.c.nodeNameOrXName(host), Writes: true, Detail: e.Params}, func(*Call) error {
-		f.c.bss.Put(host, p, f.c.bss.NewToken())
+	err = f.c.runCallUnderLock(ctx, Call{Op: BSSPut, Host: f.c.nodeNameOrXName(host), Writes: true, Detail: e.Params}, func(*Call) error {
+		f.c.bss.Put(host, p, f.c.bss.NewReferralToken())
 		return nil
 	})
 	return lifecycle.Wrap(err, "bss.Put", host)
 }
 
-func (f *bssClient) LastFetch(ctx context.Context, host, endpoint string) (int64, error) {
-	if err := bss.CheckHost(host); err != nil {
+func (f *bssClient) LastFetchTime(ctx context.Context, host, endpoint string) (int64, error) {
+	if err := bss.CheckHostName(host); err != nil {
 		return 0, lifecycle.WrapOp(err, "bss.LastFetch")
 	}
 	if endpoint != bss.BootScript && endpoint != bss.UserData {
 		return 0, lifecycle.Errorf(lifecycle.Invalid, "bss.LastFetch", host, "%q is not recorded: want %s or %s", endpoint, bss.BootScript, bss.UserData)
 	}
 	var epoch int64
-	err := f.c.runCall(ctx, Call{Op: BSSHistory, Host: f.c.nodeNameOrXName(host)}, func(*Call) error {
+	err := f.c.runCallUnderLock(ctx, Call{Op: BSSHistory, Host: f.c.nodeNameOrXName(host)}, func(*Call) error {
 		epoch = f.c.bss.LastFetch(host, endpoint)
 		return nil
 	})
@@ -124,7 +124,7 @@ func (c *Cluster) seedGlobalBootData(nodes []lifecycle.Node) {
 	if len(nodes) == 0 {
 		return
 	}
-	c.bss.Seed(bss.Global, membss.BootParams{Params: "metal.no-wipe=1", CloudInit: membss.CloudInit{
+	c.bss.PutInitialEntry(bss.Global, membss.BootParams{Params: "metal.no-wipe=1", CloudInit: membss.CloudInit{
 		MetaData: map[string]any{"first-master-hostname": first, "host_records": records, "wipe-ceph-osds": "no"},
 	}})
 }
@@ -163,7 +163,7 @@ func (s BootStore) firstHostName(hosts []string) string {
 // the same order. With an in-memory store, hms-bss returns a random order within each group.
 func (s BootStore) All(ctx context.Context) ([]membss.BootParams, error) {
 	var all []membss.BootParams
-	err := s.c.runCall(ctx, Call{Op: BSSGet}, func(*Call) error {
+	err := s.c.runCallUnderLock(ctx, Call{Op: BSSGet}, func(*Call) error {
 		all = s.c.bss.All()
 		return nil
 	})
@@ -174,7 +174,7 @@ func (s BootStore) All(ctx context.Context) ([]membss.BootParams, error) {
 // are left out. If there is no result, the error is a NotFound [membss.Error], or an Invalid one for an empty sel.
 func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.BootParams, error) {
 	var found []membss.BootParams
-	err := s.c.runCall(ctx, Call{Op: BSSGet, Host: s.firstHostName(sel.Hosts)}, func(call *Call) (err error) {
+	err := s.c.runCallUnderLock(ctx, Call{Op: BSSGet, Host: s.firstHostName(sel.Hosts)}, func(call *Call) (err error) {
 		found, err = s.c.bss.Find(sel, call.fault.stale)
 		return err
 	})
@@ -184,7 +184,7 @@ func (s BootStore) Find(ctx context.Context, sel membss.BootParams) ([]membss.Bo
 // Post creates entries and returns their referral token. An existing entry is a Conflict [membss.Error].
 func (s BootStore) Post(ctx context.Context, p membss.BootParams) (token string, err error) {
 	var there string
-	s.withStore(func(b *membss.Store) { there = b.FindExisting(p) })
+	s.withStore(func(b *membss.Store) { there = b.FirstExistingName(p) })
 	if there != "" {
 		return "", &membss.Error{Kind: lifecycle.Conflict, Detail: "Already exists: " + there}
 	}
@@ -198,18 +198,18 @@ func (s BootStore) Put(ctx context.Context, p membss.BootParams) (token string, 
 	var hosts []string
 	s.withStore(func(b *membss.Store) {
 		if hosts = b.ResolveHosts(p); len(hosts) > 0 {
-			token = b.NewToken()
+			token = b.NewReferralToken()
 		}
 	})
 	for _, host := range hosts {
 		call := Call{Op: BSSPut, Host: s.c.nodeNameOrXName(host), Writes: true, Detail: p.Params}
-		err := s.c.runCall(ctx, call, func(*Call) error { s.c.bss.Put(host, p, token); return nil })
+		err := s.c.runCallUnderLock(ctx, call, func(*Call) error { s.c.bss.Put(host, p, token); return nil })
 		if err != nil {
 			return "", err
 		}
 	}
 	if len(hosts) == 0 {
-		err = s.c.runCall(ctx, Call{Op: BSSPut, Writes: true, Detail: p.Params}, func(*Call) error { s.c.bss.SetImageParams(p); return nil })
+		err = s.c.runCallUnderLock(ctx, Call{Op: BSSPut, Writes: true, Detail: p.Params}, func(*Call) error { s.c.bss.SetImageParams(p); return nil })
 	}
 	return token, err
 }
@@ -229,7 +229,7 @@ func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pa
 	s.withStore(func(b *membss.Store) { commits, refused = b.PreparePatch(p) })
 	if refused != nil || len(commits) == 0 {
 		call.Host = s.firstHostName(p.Hosts)
-		return s.c.runCall(ctx, call, func(*Call) error {
+		return s.c.runCallUnderLock(ctx, call, func(*Call) error {
 			s.c.bss.AddImages(p)
 			if refused == nil {
 				s.c.bss.SetImageParams(p)
@@ -242,7 +242,7 @@ func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pa
 	}
 	for _, host := range slices.Sorted(maps.Keys(commits)) {
 		call.Host = s.c.nodeNameOrXName(host)
-		err := s.c.runCall(ctx, call, func(*Call) error {
+		err := s.c.runCallUnderLock(ctx, call, func(*Call) error {
 			commits[host]()
 			return nil
 		})
@@ -259,8 +259,8 @@ func (s BootStore) patch(ctx context.Context, call Call, p membss.BootParams, pa
 func (s BootStore) PhoneHome(ctx context.Context, ip string, message membss.PhoneHome, pause func()) (membss.BootParams, error) {
 	var p membss.BootParams
 	s.withStore(func(b *membss.Store) {
-		if xname, ok := b.View().XName(ip); ok {
-			c, _ := b.View().ByName(xname)
+		if xname, ok := b.NodeView().XNameByIP(ip); ok {
+			c, _ := b.NodeView().ComponentByXName(xname)
 			p = b.PhoneHomeParams(message, xname, c.Role, "Default")
 		}
 	})
@@ -277,25 +277,25 @@ func (s BootStore) PhoneHome(ctx context.Context, ip string, message membss.Phon
 // Delete removes the entries of hosts, MAC addresses and NIDs, and the kernel and initrd from the list of images and from every
 // entry. Delete continues after a host without an entry, and returns an Invalid [membss.Error] for the first such host.
 func (s BootStore) Delete(ctx context.Context, p membss.BootParams) error {
-	return s.c.runCall(ctx, Call{Op: BSSDelete, Host: s.firstHostName(p.Hosts), Writes: true}, func(*Call) error {
+	return s.c.runCallUnderLock(ctx, Call{Op: BSSDelete, Host: s.firstHostName(p.Hosts), Writes: true}, func(*Call) error {
 		return s.c.bss.Delete(p)
 	})
 }
 
-// History returns the endpoint history, like GET /boot/v1/endpoint-history: of all nodes, of a name, or of a name and an
+// EndpointHistory returns the endpoint history, like GET /boot/v1/endpoint-history: of all nodes, of a name, or of a name and an
 // endpoint. For a known endpoint that the node has never fetched, the result is an entry with the time 0. An endpoint without a
 // name is an Internal [membss.Error].
-func (s BootStore) History(ctx context.Context, name, endpoint string) ([]membss.EndpointAccess, error) {
+func (s BootStore) EndpointHistory(ctx context.Context, name, endpoint string) ([]membss.EndpointAccess, error) {
 	lines := []membss.EndpointAccess{}
-	err := s.c.runCall(ctx, Call{Op: BSSHistory, Host: s.c.nodeNameOrXName(name)}, func(*Call) (err error) {
-		lines, err = s.c.bss.History(name, endpoint)
+	err := s.c.runCallUnderLock(ctx, Call{Op: BSSHistory, Host: s.c.nodeNameOrXName(name)}, func(*Call) (err error) {
+		lines, err = s.c.bss.EndpointHistory(name, endpoint)
 		return err
 	})
 	return lines, err
 }
 
-// Node calls f with a consistent view of the service, to answer a node's request. Faults for [BSSNode] apply. name selects the
+// WithNodeView calls f with a consistent view of the service, to answer a node's request. Faults for [BSSNode] apply. name selects the
 // node's faults, and may be empty.
-func (s BootStore) Node(ctx context.Context, name string, f func(membss.NodeView) error) error {
-	return s.c.runCall(ctx, Call{Op: BSSNode, Host: s.c.nodeNameOrXName(name)}, func(*Call) error { return f(s.c.bss.View()) })
+func (s BootStore) WithNodeView(ctx context.Context, name string, f func(membss.NodeView) error) error {
+	return s.c.runCallUnderLock(ctx, Call{Op: BSSNode, Host: s.c.nodeNameOrXName(name)}, func(*Call) error { return f(s.c.bss.NodeView()) })
 }

@@ -26,7 +26,7 @@ func TestBSSConformance(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := fakes.New(fakes.Layout{})
 				check.Run(t, c.BSS(), bsstest.WithFetch(func(ctx context.Context, host, endpoint string) error {
-					return c.BootStore().Node(ctx, host, func(v membss.NodeView) error { v.RecordFetch(host, endpoint); return nil })
+					return c.BootStore().WithNodeView(ctx, host, func(v membss.NodeView) error { v.RecordFetch(host, endpoint); return nil })
 				}))
 			})
 		})
@@ -55,7 +55,7 @@ func findEntry(t *testing.T, s fakes.BootStore, host string) membss.BootParams {
 func TestSelection(t *testing.T) {
 	c, s := newBootStoreCluster(t)
 	var comp membss.Component
-	require.NoError(t, s.Node(t.Context(), "", func(v membss.NodeView) error { comp, _ = v.ByName(worker); return nil }))
+	require.NoError(t, s.WithNodeView(t.Context(), "", func(v membss.NodeView) error { comp, _ = v.ComponentByXName(worker); return nil }))
 	nid, err := comp.NID.Int64()
 	require.NoError(t, err)
 	mac := strings.ToUpper(comp.MAC[0])
@@ -109,7 +109,7 @@ func TestImages(t *testing.T) {
 	require.NoError(t, s.Patch(ctx, membss.BootParams{MACs: []string{"00:00:00:00:00:01"}, Kernel: kernel, Params: "oops=1"}, nil))
 	require.Equal(t, "a=b metal.no-wipe=1", findEntry(t, s, worker).Params, "what a host shows are its own parameters")
 	var line string
-	require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error { line = v.Lookup(worker).CommandLine(); return nil }))
+	require.NoError(t, s.WithNodeView(ctx, "", func(v membss.NodeView) error { line = v.FirstBootData(worker).CommandLine(); return nil }))
 	require.Equal(t, "a=b metal.no-wipe=1 oops=1", line)
 	found, err := s.Find(ctx, membss.BootParams{Kernel: kernel})
 	require.NoError(t, err)
@@ -168,7 +168,7 @@ func TestReferralToken(t *testing.T) {
 	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
 	token := func() (token string) {
-		require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error { token = v.Lookup(worker).Token; return nil }))
+		require.NoError(t, s.WithNodeView(ctx, "", func(v membss.NodeView) error { token = v.FirstBootData(worker).Token; return nil }))
 		return token
 	}
 	first := token()
@@ -248,7 +248,7 @@ func TestStaleReads(t *testing.T) {
 func TestHistory(t *testing.T) {
 	_, s := newBootStoreCluster(t)
 	ctx := t.Context()
-	require.NoError(t, s.Node(ctx, "", func(v membss.NodeView) error {
+	require.NoError(t, s.WithNodeView(ctx, "", func(v membss.NodeView) error {
 		v.RecordFetch("b", "user-data")
 		v.RecordFetch("b", "bootscript")
 		v.RecordFetch("a", "bootscript")
@@ -264,7 +264,7 @@ func TestHistory(t *testing.T) {
 		{"a", "user-data", []string{"a user-data false"}},
 		{"a", "zzz", nil},
 	} {
-		lines, err := s.History(ctx, tc.name, tc.endpoint)
+		lines, err := s.EndpointHistory(ctx, tc.name, tc.endpoint)
 		require.NoError(t, err)
 		var got []string
 		for _, l := range lines {
@@ -272,6 +272,6 @@ func TestHistory(t *testing.T) {
 		}
 		require.Equal(t, tc.want, got)
 	}
-	_, err := s.History(ctx, "", "bootscript")
+	_, err := s.EndpointHistory(ctx, "", "bootscript")
 	require.ErrorIs(t, err, lifecycle.Internal)
 }

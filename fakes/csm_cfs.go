@@ -51,7 +51,7 @@ type cfsClient struct{ c *Cluster }
 func (f cfsClient) Component(ctx context.Context, xname string) (services.Component, error) {
 	var found services.Component
 	host := f.c.nodeNameOfXName(xname)
-	err := f.c.runCall(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
+	err := f.c.runCallUnderLock(ctx, Call{Op: CFSRead, Host: host, Name: xname}, func(call *Call) error {
 		comp := f.c.components[xname]
 		if comp == nil {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
@@ -66,7 +66,7 @@ func (f cfsClient) Component(ctx context.Context, xname string) (services.Compon
 
 // CheckConfiguration implements [services.Configuration].
 func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
-	return f.c.runCall(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{Op: CFSRead, Name: name}, func(*Call) error {
 		if !slices.Contains(f.c.configurations, name) {
 			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.CFS", "Configuration %s could not be found", name)
 		}
@@ -77,7 +77,7 @@ func (f cfsClient) CheckConfiguration(ctx context.Context, name string) error {
 // SetDesired implements [services.Configuration]. Like CFS, it accepts an unknown configuration.
 func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled bool) error {
 	host := f.c.nodeNameOfXName(xname)
-	return f.c.runCall(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{Op: CFSPatch, Host: host, Name: xname, Detail: name, Writes: true}, func(*Call) error {
 		comp := f.c.components[xname]
 		if comp == nil {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.CFS", host, "Component %s could not be found", xname)
@@ -85,23 +85,23 @@ func (f cfsClient) SetDesired(ctx context.Context, xname, name string, enabled b
 		comp.setState(services.Component{Status: services.Configuring, Desired: name, Enabled: enabled})
 		comp.configuredGeneration = 0 // the next boot configures the node
 		if m := f.c.byXName[xname]; enabled && m != nil {
-			m.reportCFSState() // CFS's batcher starts a session for each enabled component that is pending
+			m.scheduleCFSConfiguration() // CFS's batcher starts a session for each enabled component that is pending
 		}
 		return nil
 	})
 }
 
-// AddConfiguration adds a configuration to CFS. A new cluster has management-23.11.
-func (c *Cluster) AddConfiguration(name string) {
+// AddCFSConfiguration adds a configuration to CFS. A new cluster has management-23.11.
+func (c *Cluster) AddCFSConfiguration(name string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.configurations = append(c.configurations, name)
 }
 
-// Components returns all components by xname, for HTTP servers. Each call is one [CFSRead] without a host.
-func (c *Cluster) Components(ctx context.Context) (map[string]services.Component, error) {
+// CFSComponents returns all components by xname, for HTTP servers. Each call is one [CFSRead] without a host.
+func (c *Cluster) CFSComponents(ctx context.Context) (map[string]services.Component, error) {
 	all := map[string]services.Component{}
-	err := c.runCall(ctx, Call{Op: CFSRead}, func(*Call) error {
+	err := c.runCallUnderLock(ctx, Call{Op: CFSRead}, func(*Call) error {
 		for xname, comp := range c.components {
 			all[xname] = comp.now
 		}
@@ -110,8 +110,8 @@ func (c *Cluster) Components(ctx context.Context) (map[string]services.Component
 	return all, err
 }
 
-// SetComponent sets or adds a node's component, until the next installation of the node.
-func (c *Cluster) SetComponent(xname string, now services.Component) {
+// SetCFSComponent sets or adds a node's component, until the next installation of the node.
+func (c *Cluster) SetCFSComponent(xname string, now services.Component) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
@@ -144,8 +144,8 @@ func (m *Machine) disableCFSComponent() {
 	comp.setState(now)
 }
 
-// reportCFSState simulates the node's state reporter, which cloud-init starts.
-func (m *Machine) reportCFSState() {
+// scheduleCFSConfiguration simulates the node's state reporter, which cloud-init starts.
+func (m *Machine) scheduleCFSConfiguration() {
 	comp := m.c.components[m.node.XName]
 	boot, generation := m.boots, m.generation
 	stands := func() bool { return boot == m.boots && comp.configuredGeneration != generation }
@@ -164,7 +164,7 @@ func (m *Machine) reportCFSState() {
 		m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(configureTime), func() {
 			if stands() {
 				now.Status, comp.configuredGeneration = services.FullyConfigured, generation
-				m.configureProjection()
+				m.configureDVSAndISCSI()
 				comp.setState(now)
 			}
 		})

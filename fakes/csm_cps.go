@@ -34,17 +34,17 @@ type cpsState struct {
 	started int                            // number of projectors so far, for their names
 }
 
-// addProjector adds a projector on the first worker of a new cluster.
-func (c *Cluster) addProjector() {
+// addInitialCPSPod adds a projector on the first worker of a new cluster.
+func (c *Cluster) addInitialCPSPod() {
 	for _, m := range c.sortedMachines() {
 		if m.node.Role == lifecycle.Worker {
-			c.cps.addProjector(m.node.Name, projectorRunning)
+			c.cps.addPod(m.node.Name, projectorRunning)
 			return
 		}
 	}
 }
 
-func (p *cpsState) addProjector(node, state string) *services.Projector {
+func (p *cpsState) addPod(node, state string) *services.Projector {
 	p.started++
 	pod := &services.Projector{Node: node, Pod: "cray-cps-cm-pm-" + stableid.PodSuffix(node, p.started), State: state}
 	p.pods[node] = pod
@@ -61,19 +61,19 @@ type cpsClient struct{ c *Cluster }
 
 // Projectors implements [services.Projection].
 func (f cpsClient) Projectors(ctx context.Context, nodes ...string) ([]services.Projector, error) {
-	all, err := f.c.ProjectorHosts(ctx, nodes...)
+	all, err := f.c.ListCPSWorkers(ctx, nodes...)
 	return slices.DeleteFunc(all, func(p services.Projector) bool { return p.Pod == NoPod }), err
 }
 
-// ProjectorHosts returns CPS's list of workers, for HTTP servers: all workers, or the given nodes. The Pod of a worker without
+// ListCPSWorkers returns CPS's list of workers, for HTTP servers: all workers, or the given nodes. The Pod of a worker without
 // a projector is [NoPod]. Each call is one [CPSRead].
-func (c *Cluster) ProjectorHosts(ctx context.Context, nodes ...string) ([]services.Projector, error) {
+func (c *Cluster) ListCPSWorkers(ctx context.Context, nodes ...string) ([]services.Projector, error) {
 	call := Call{Op: CPSRead}
 	if len(nodes) == 1 {
 		call.Host = nodes[0]
 	}
 	var all []services.Projector
-	err := c.runCall(ctx, call, func(call *Call) error {
+	err := c.runCallUnderLock(ctx, call, func(call *Call) error {
 		if c.cps.removed {
 			return cpsMissingError(call.Host)
 		}
@@ -95,7 +95,7 @@ func (c *Cluster) ProjectorHosts(ctx context.Context, nodes ...string) ([]servic
 // Project implements [services.Projection].
 func (f cpsClient) Project(ctx context.Context, node string) error {
 	c := f.c
-	return c.runCall(ctx, Call{Op: CPSDeploy, Host: node, Writes: true}, func(*Call) error {
+	return c.runCallUnderLock(ctx, Call{Op: CPSDeploy, Host: node, Writes: true}, func(*Call) error {
 		m := c.machines[node]
 		switch {
 		case c.cps.removed:
@@ -105,9 +105,9 @@ func (f cpsClient) Project(ctx context.Context, node string) error {
 		case c.cps.pods[node] != nil:
 			return nil // the service ignores nodes with a projector
 		}
-		c.cps.addProjector(node, projectorWaiting)
+		c.cps.addPod(node, projectorWaiting)
 		if m.bootFinished && m.up {
-			m.startProjector()
+			m.startPendingCPSPod()
 		}
 		return nil
 	})
@@ -117,14 +117,14 @@ func cpsMissingError(host string) error {
 	return lifecycle.Errorf(lifecycle.NotFound, "fakes.CPS", host, "the projection service is not installed")
 }
 
-// SetProjector sets the state of a node's projector, or removes the projector if the state is "".
-func (c *Cluster) SetProjector(node, state string) {
+// SetCPSPodState sets the state of a node's projector, or removes the projector if the state is "".
+func (c *Cluster) SetCPSPodState(node, state string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
 	delete(c.cps.pods, node)
 	if state != "" {
-		c.cps.addProjector(node, state)
+		c.cps.addPod(node, state)
 	}
 }
 
@@ -142,11 +142,11 @@ func (c *Cluster) HasCPS() bool {
 	return !c.cps.removed
 }
 
-// stopProjector removes the projector of a machine that goes down.
-func (m *Machine) stopProjector() { delete(m.c.cps.pods, m.node.Name) }
+// removeCPSPod removes the projector of a machine that goes down.
+func (m *Machine) removeCPSPod() { delete(m.c.cps.pods, m.node.Name) }
 
-// startProjector starts a waiting projector of the node.
-func (m *Machine) startProjector() {
+// startPendingCPSPod starts a waiting projector of the node.
+func (m *Machine) startPendingCPSPod() {
 	pod := m.c.cps.pods[m.node.Name]
 	if pod == nil || pod.State != projectorWaiting {
 		return

@@ -77,8 +77,8 @@ func TestProjectorsEnd(t *testing.T) {
 
 func TestProjectorDoors(t *testing.T) {
 	w := fakes.NewCluster(t, fastLayout)
-	w.SetProjector("ncn-w003", "terminated")
-	w.SetProjector("ncn-w001", "")
+	w.SetCPSPodState("ncn-w003", "terminated")
+	w.SetCPSPodState("ncn-w001", "")
 	require.Equal(t, map[string]string{"ncn-w003": "terminated"}, projectorStates(t, w))
 
 	w.Fail(fakes.CPSRead.On(""), lifecycle.Unavailable)

@@ -26,7 +26,7 @@ func (c *Cluster) SetBMCCredential(node string, cred lifecycle.Credential) {
 func (c *Cluster) BMCCredential(ctx context.Context, xname string) (lifecycle.Credential, error) {
 	var cred lifecycle.Credential
 	host := c.hostOfComponents([]string{xname})
-	err := c.runCall(ctx, Call{Op: CredentialRead, Host: host}, func(*Call) error {
+	err := c.runCallUnderLock(ctx, Call{Op: CredentialRead, Host: host}, func(*Call) error {
 		cred = c.bmcCredentials[xname]
 		if cred.Password.IsZero() {
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Credentials", host, "no credential is stored for %.64q", xname)

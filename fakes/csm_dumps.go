@@ -28,11 +28,11 @@ func (c *Cluster) LoadBSS(r io.Reader) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
-	c.bss.Load(dump)
+	c.bss.LoadDump(dump)
 	c.initEtcd()
 	for _, m := range c.machines {
 		if loaded := slices.ContainsFunc(dump, func(p membss.BootParams) bool { return slices.Contains(p.Hosts, m.node.XName) }); loaded && m.up {
-			m.cmdline, _ = c.bss.CommandLine(m.node.XName)
+			m.cmdline, _ = c.bss.KernelCommandLine(m.node.XName)
 			m.image = cmdline.Value(m.cmdline, "metal.server")
 		}
 	}
@@ -96,8 +96,8 @@ func nodeFromSLS(h SLSHardware) (lifecycle.Node, error) {
 func (c *Cluster) SLSHardwareOf(n lifecycle.Node) SLSHardware {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	extra := map[string]any{"Aliases": []any{n.Name}, "Role": "Management", "SubRole": membss.SubRole(n.Role)}
-	if comp, ok := c.bss.View().ByName(n.XName); ok {
+	extra := map[string]any{"Aliases": []any{n.Name}, "Role": "Management", "SubRole": membss.FormatSubRole(n.Role)}
+	if comp, ok := c.bss.NodeView().ComponentByXName(n.XName); ok {
 		extra["NID"] = comp.NID
 	}
 	parent := n.BMC // in SLS, the parent is an xname and not an address

@@ -118,13 +118,13 @@ func TestLoadHSM(t *testing.T) {
 	c := fakes.New(fakes.Layout{Masters: 1})
 	require.ErrorIs(t, c.LoadHSM(strings.NewReader(`[]`)), lifecycle.Invalid)
 	require.NoError(t, c.LoadHSM(strings.NewReader(`{"Components":[{"ID":"x1","NID":7}],"IPAddresses":{"10.0.0.1":{"ComponentID":"x1"}}}`)))
-	require.NoError(t, c.BootStore().Node(t.Context(), "", func(v membss.NodeView) error {
-		comp, ok := v.ByNID(7)
+	require.NoError(t, c.BootStore().WithNodeView(t.Context(), "", func(v membss.NodeView) error {
+		comp, ok := v.ComponentByNID(7)
 		require.True(t, ok)
 		require.Equal(t, "x1", comp.ID)
-		xname, _ := v.XName("10.0.0.1")
+		xname, _ := v.XNameByIP("10.0.0.1")
 		require.Equal(t, "x1", xname)
-		_, ok = v.ByName("x3000c0s1b0n0")
+		_, ok = v.ComponentByXName("x3000c0s1b0n0")
 		require.False(t, ok, "the file replaces all")
 		return nil
 	}))

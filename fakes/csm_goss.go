@@ -61,8 +61,8 @@ const nodesReadyTest = "nodes-ready"
 // gossSuites is the directory of the suites on a node.
 const gossSuites = "/opt/cray/tests/install/ncn/suites"
 
-// hasSuite reports whether a suite is installed on the machine. The tests are installed late in a boot.
-func (m *Machine) hasSuite(suite string) bool {
+// hasGossSuite reports whether a suite is installed on the machine. The tests are installed late in a boot.
+func (m *Machine) hasGossSuite(suite string) bool {
 	if !m.bootFinished || gossSuiteTests(suite) == nil {
 		return false
 	}
@@ -77,12 +77,12 @@ func (m *Machine) hasSuite(suite string) bool {
 // isGossSuiteFile reports whether the file of that name is one of a suite.
 func (m *Machine) isGossSuiteFile(name string) bool {
 	suite, yaml := strings.CutSuffix(path.Base(name), ".yaml")
-	return yaml && path.Dir(name) == gossSuites && m.hasSuite(suite)
+	return yaml && path.Dir(name) == gossSuites && m.hasGossSuite(suite)
 }
 
-// FailTest makes a test fail on a node until [Cluster.HealTest], in all suites with a test of that title. If no suite has such
-// a test, FailTest adds it to all suites.
-func (c *Cluster) FailTest(node, title string) {
+// FailGossTest makes a test fail on a node until [Cluster.HealGossTest], in all suites with a test of that title. If no suite has such
+// a test, FailGossTest adds it to all suites.
+func (c *Cluster) FailGossTest(node, title string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
@@ -92,16 +92,16 @@ func (c *Cluster) FailTest(node, title string) {
 	c.goss.failing[node][title] = true
 }
 
-// HealTest makes a test pass again after the given time.
-func (c *Cluster) HealTest(node, title string, after time.Duration) {
+// HealGossTest makes a test pass again after the given time.
+func (c *Cluster) HealGossTest(node, title string, after time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
 	c.clock.ScheduleAfter(after, func() { delete(c.goss.failing[node], title) })
 }
 
-// CacheTestResults makes a node's goss-servers cache their answers until the next boot, like `goss serve --cache 0s`.
-func (c *Cluster) CacheTestResults(node string) {
+// CacheGossResults makes a node's goss-servers cache their answers until the next boot, like `goss serve --cache 0s`.
+func (c *Cluster) CacheGossResults(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.goss.forever[node] = true
@@ -116,7 +116,7 @@ func (c *Cluster) RequireSwitchPassword(password lifecycle.Secret) {
 
 // Goss returns the nodes' goss-servers, safe for concurrent use.
 //
-// All tests pass at once, except those of [Cluster.FailTest]. The servers answer after the end of the node's cloud-init. They
+// All tests pass at once, except those of [Cluster.FailGossTest]. The servers answer after the end of the node's cloud-init. They
 // do not serve the upgrade suites.
 func (c *Cluster) Goss() ncn.Checks { return gossClient{c} }
 
@@ -124,7 +124,7 @@ type gossClient struct{ c *Cluster }
 
 // Check implements [ncn.Checks].
 func (f gossClient) Check(ctx context.Context, node lifecycle.Node, suite string) (ncn.Answer, error) {
-	text, _, err := f.c.ServeGoss(ctx, node.Name, suite)
+	text, _, err := f.c.GossServerResponse(ctx, node.Name, suite)
 	if err != nil {
 		return ncn.Answer{}, err
 	}
@@ -133,15 +133,15 @@ func (f gossClient) Check(ctx context.Context, node lifecycle.Node, suite string
 	return a, lifecycle.Wrap(err, "fakes.Goss", node.Name)
 }
 
-// ServeGoss returns the JSON answer of a suite's goss-server, and whether all tests passed, for HTTP servers. Each call is one
+// GossServerResponse returns the JSON answer of a suite's goss-server, and whether all tests passed, for HTTP servers. Each call is one
 // [GossRead].
-func (c *Cluster) ServeGoss(ctx context.Context, node, suite string) (text []byte, passed bool, err error) {
-	err = c.runCall(ctx, Call{Op: GossRead, Host: node, Name: suite}, func(call *Call) error {
+func (c *Cluster) GossServerResponse(ctx context.Context, node, suite string) (text []byte, passed bool, err error) {
+	err = c.runCallUnderLock(ctx, Call{Op: GossRead, Host: node, Name: suite}, func(call *Call) error {
 		m := c.machines[node]
 		switch {
 		case m == nil || !m.up || !m.bootFinished:
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Goss", node, "the goss server on %s does not answer", node)
-		case strings.HasPrefix(suite, "ncn-upgrade-tests-") || !m.hasSuite(suite):
+		case strings.HasPrefix(suite, "ncn-upgrade-tests-") || !m.hasGossSuite(suite):
 			return lifecycle.Errorf(lifecycle.NotFound, "fakes.Goss", node, "%s serves no suite %s", node, suite)
 		}
 		run := m.runGossCached(suite, call.fault.stale || c.goss.forever[node])
@@ -169,7 +169,7 @@ func (m *Machine) RunGoss(suite string, password lifecycle.Secret) (text []byte,
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
-	if !m.hasSuite(suite) {
+	if !m.hasGossSuite(suite) {
 		return nil, 0, false
 	}
 	run := m.runGoss(suite, password)
@@ -256,7 +256,7 @@ func isKnownGossTest(title string) bool {
 func (m *Machine) runValidateScript(args []string, stdin io.Reader, stdout, stderr io.Writer) error {
 	line, _ := io.ReadAll(stdin)
 	suite := args[0]
-	if !m.hasSuite(suite) {
+	if !m.hasGossSuite(suite) {
 		fmt.Fprintf(stderr, "%s/%s.yaml is not there\n", gossSuites, suite)
 		return &exitError{69}
 	}

@@ -46,21 +46,23 @@ func (c *Cluster) ReserveBMC(name, by, why string, life time.Duration) (deputyKe
 	return deputyKey
 }
 
-// ReleaseBMC ends a reservation.
-func (c *Cluster) ReleaseBMC(name string) { c.changeHSMLock(name, (*hsmLock).endReservation) }
+// ReleaseBMCReservation ends a reservation.
+func (c *Cluster) ReleaseBMCReservation(name string) {
+	c.changeHSMLock(name, (*hsmLock).endReservation)
+}
 
-// DisableBMC ends a reservation, and prevents new ones, like an emergency power off.
-func (c *Cluster) DisableBMC(name string) {
+// DisableBMCReservations ends a reservation, and prevents new ones, like an emergency power off.
+func (c *Cluster) DisableBMCReservations(name string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.endReservation(); l.Disabled = true })
 }
 
-// RepairBMC permits reservations again after [Cluster.DisableBMC].
-func (c *Cluster) RepairBMC(name string) {
+// EnableBMCReservations permits reservations again after [Cluster.DisableBMCReservations].
+func (c *Cluster) EnableBMCReservations(name string) {
 	c.changeHSMLock(name, func(l *hsmLock) { l.Disabled = false })
 }
 
-// UnlistBMC removes a node and its BMC from HSM.
-func (c *Cluster) UnlistBMC(node string) {
+// RemoveNodeFromHSM removes a node and its BMC from HSM.
+func (c *Cluster) RemoveNodeFromHSM(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.machines[node]; m != nil {
@@ -109,7 +111,7 @@ func (c *Cluster) changeHSMLock(name string, change func(*hsmLock)) {
 // [HSMLocks]. Reservations with one of the deputy keys have OwnReservation set.
 func (c *Cluster) ComponentLocks(ctx context.Context, xnames []string, keys ...string) (map[string]power.Lock, error) {
 	found := map[string]power.Lock{}
-	err := c.runCall(ctx, Call{Op: HSMLocks, Host: c.hostOfComponents(xnames)}, func(*Call) error {
+	err := c.runCallUnderLock(ctx, Call{Op: HSMLocks, Host: c.hostOfComponents(xnames)}, func(*Call) error {
 		for _, xname := range xnames {
 			l := c.locks[xname]
 			if l == nil {
@@ -153,8 +155,8 @@ type locksClient struct {
 	keys []string
 }
 
-// Locked implements [power.Locks].
-func (f locksClient) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+// LookupLock implements [power.Locks].
+func (f locksClient) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if bmc.Name == "" {
 		return power.Lock{}, lifecycle.Errorf(lifecycle.Invalid, "fakes.Locks", bmc.String(), "the BMC has no name: HSM needs its xname")
 	}

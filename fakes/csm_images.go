@@ -62,7 +62,7 @@ func (c *Cluster) isImageUnbootable(url string) bool {
 
 // ImageName returns the name of an image in IMS.
 func (c *Cluster) ImageName(ctx context.Context, id string) (name string, err error) {
-	err = c.runCall(ctx, Call{Op: IMSRead}, func(*Call) error {
+	err = c.runCallUnderLock(ctx, Call{Op: IMSRead}, func(*Call) error {
 		var ok bool
 		if name, ok = c.bootImages["boot-images/"+id]; !ok {
 			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.IMS", "there is no image %s", id)
@@ -80,15 +80,15 @@ func (c *Cluster) hasBootImage(url string) bool {
 	return ok
 }
 
-// servesS3 reports whether a storage node other than without holds the S3 address (node-images,
+// hasS3ServerExcept reports whether a storage node other than without holds the S3 address (node-images,
 // storage-ceph, metal/lib-1.5.sh). A cluster without storage nodes has its S3 elsewhere.
-func (c *Cluster) servesS3(without *Machine) bool {
+func (c *Cluster) hasS3ServerExcept(without *Machine) bool {
 	elsewhere := true
 	for _, m := range c.machines {
 		if m.node.Role != lifecycle.Storage {
 			continue
 		}
-		if m != without && m.balancesS3() {
+		if m != without && m.runsS3LoadBalancer() {
 			return true
 		}
 		elsewhere = false
@@ -96,18 +96,18 @@ func (c *Cluster) servesS3(without *Machine) bool {
 	return elsewhere
 }
 
-// HTTPStatus returns the status of an anonymous request from the machine to S3, or to its own
+// S3HTTPStatus returns the status of an anonymous request from the machine to S3, or to its own
 // haproxy at 127.0.0.1. 0 means no answer. Only the files in ncn-images are public.
-func (m *Machine) HTTPStatus(url string) int {
+func (m *Machine) S3HTTPStatus(url string) int {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.httpStatus(url)
+	return m.s3HTTPStatus(url)
 }
 
-func (m *Machine) httpStatus(url string) int {
+func (m *Machine) s3HTTPStatus(url string) int {
 	local := url == "http://127.0.0.1/"
 	switch {
-	case local && m.disabled[haproxyUnit], !local && !m.c.servesS3(nil):
+	case local && m.disabled[haproxyUnit], !local && !m.c.hasS3ServerExcept(nil):
 		return 0
 	case strings.Contains(url, "/boot-images/"):
 		return http.StatusForbidden

@@ -44,8 +44,8 @@ func (r Release) imagesAtPatch(patch int) (kubernetes, storage bss.Image) {
 	return bss.Image{Path: "boot-images", Version: "c0ffee0" + id}, bss.Image{Path: "boot-images", Version: "cef0000" + id}
 }
 
-// firstImage returns the image that a node of a new cluster runs.
-func (r Release) firstImage(role lifecycle.Role) bss.Image {
+// initialImageForRole returns the image that a node of a new cluster runs.
+func (r Release) initialImageForRole(role lifecycle.Role) bss.Image {
 	kubernetes, storage := r.Images()
 	if role == lifecycle.Storage {
 		return storage
@@ -74,8 +74,8 @@ func (c *Cluster) LockManagementNodes() {
 	}
 }
 
-// workflowHooks returns some of the Hook objects of CSM's own workflow for workers: name -> label.
-func (r Release) workflowHooks() map[string]string {
+// workflowHookLabels returns some of the Hook objects of CSM's own workflow for workers: name -> label.
+func (r Release) workflowHookLabels() map[string]string {
 	if r <= CSM12 {
 		return nil
 	}

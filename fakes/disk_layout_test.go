@@ -70,7 +70,7 @@ func TestDisksAreThoseOfRealNodes(t *testing.T) {
 			var want, got []string
 			for _, d := range document.Blockdevices {
 				want = append(want, d.formatTree("")...)
-				root := m.Device("/dev/" + d.Name)
+				root := m.BlockDevice("/dev/" + d.Name)
 				require.NotNil(t, root, d.Name)
 				got = append(got, toDocumentedDevice(root).formatTree("")...)
 			}

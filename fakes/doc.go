@@ -63,12 +63,12 @@
 // boots from the network if requested, and otherwise from its first disks, and never hangs. [Release] lists how the releases of CSM
 // differ. Commands are identified by their names, and simulate the scripts of this module; only fakessh interprets scripts. The
 // wipe is the only process: no service keeps a mount busy, and no container outlives its pod. Checks that need a run's plan
-// work only for runs in [Cluster.Journal], or in the journal of [Cluster.WatchStores]. If a machine fetches its boot script twice
+// work only for runs in [Cluster.Journal], or in the journal of [Cluster.SetStoresForChecks]. If a machine fetches its boot script twice
 // within a second, the second fetch is recorded for the next second, because the real service stores whole seconds. The
 // configuration service (CFS) reports states, and configures only DVS and iSCSI ([Cluster.CFS]). A boot without an installation
 // does not start a new configuration. The projection service (CPS) has only the node, name and state of its pods
-// ([Cluster.CPS]). Registries have all images, except those of [Cluster.RefuseImage]. The health checks of nodes always pass,
-// except those of [Cluster.FailTest] ([Cluster.Goss]). Only packages that were installed here are known, and they are not
+// ([Cluster.CPS]). Registries have all images, except those of [Cluster.FailImagePull]. The health checks of nodes always pass,
+// except those of [Cluster.FailGossTest] ([Cluster.Goss]). Only packages that were installed here are known, and they are not
 // unpacked. The hardware state manager (HSM) keeps locks and reservations ([Cluster.LockBMC]), groups ([memcompute.Admin.CreateGroup]),
 // but no states of components. Like real ones, BMCs ignore these locks. [Cluster.Power] does not check the BMCs' passwords
 // ([Cluster.SetBMCCredential]).

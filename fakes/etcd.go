@@ -29,7 +29,7 @@ type etcdClient struct{ c *Cluster }
 
 // Members implements [etcd.Cluster].
 func (f etcdClient) Members(ctx context.Context) (members []etcd.Member, err error) {
-	err = f.c.runCall(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
+	err = f.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "members"}, func(*Call) error {
 		members, err = f.c.etcd.Members(ctx)
 		return err
 	})
@@ -39,7 +39,7 @@ func (f etcdClient) Members(ctx context.Context) (members []etcd.Member, err err
 // Add implements [etcd.Cluster].
 func (f etcdClient) Add(ctx context.Context, peer string) (m etcd.Member, err error) {
 	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.Peer == peer })
-	err = f.c.runCall(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true}, func(*Call) error {
+	err = f.c.runCallUnderLock(ctx, Call{Op: EtcdChange, Host: host, Name: "add", Detail: peer, Writes: true}, func(*Call) error {
 		m, err = f.c.etcd.Add(ctx, peer)
 		return err
 	})
@@ -49,14 +49,14 @@ func (f etcdClient) Add(ctx context.Context, peer string) (m etcd.Member, err er
 // Remove implements [etcd.Cluster].
 func (f etcdClient) Remove(ctx context.Context, id uint64) error {
 	host := f.c.nodeOfEtcdMember(func(m etcd.Member) bool { return m.ID == id })
-	return f.c.runCall(ctx, Call{Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{Op: EtcdChange, Host: host, Name: "remove", Detail: fmt.Sprintf("%x", id), Writes: true}, func(*Call) error {
 		return f.c.etcd.Remove(ctx, id)
 	})
 }
 
 // Snapshot implements [etcd.Cluster].
 func (f etcdClient) Snapshot(ctx context.Context, w io.Writer) error {
-	return f.c.runCall(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error { return f.c.etcd.Snapshot(ctx, w) })
+	return f.c.runCallUnderLock(ctx, Call{Op: EtcdRead, Name: "snapshot"}, func(*Call) error { return f.c.etcd.Snapshot(ctx, w) })
 }
 
 // initEtcd creates a cluster with a member for each master, at its address in BSS.
@@ -85,7 +85,7 @@ func (c *Cluster) initEtcd() {
 func (c *Cluster) nodeOfEtcdMember(match func(etcd.Member) bool) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := c.etcd.Peek()
+	now := c.etcd.PeekMembers()
 	if i := slices.IndexFunc(now, match); i >= 0 {
 		match = func(m etcd.Member) bool { return m.Peer == now[i].Peer }
 	}
@@ -102,21 +102,21 @@ func (m *Machine) startEtcd() {
 	}
 }
 
-// joinAsMaster simulates cloud-init on a master, which tries to join etcd every 10 s, and calls then afterwards.
-func (m *Machine) joinAsMaster(then func()) {
-	if m.c.etcd == nil || m.node.Role != lifecycle.Master || m.c.etcd.IsRunning(m.node.Name) {
+// retryEtcdJoin simulates cloud-init on a master, which tries to join etcd every 10 s, and calls then afterwards.
+func (m *Machine) retryEtcdJoin(then func()) {
+	if m.c.etcd == nil || m.node.Role != lifecycle.Master || m.c.etcd.IsMemberRunning(m.node.Name) {
 		then()
 		return
 	}
 	m.startEtcd()
-	if m.c.etcd.IsRunning(m.node.Name) {
+	if m.c.etcd.IsMemberRunning(m.node.Name) {
 		then()
 		return
 	}
 	boot := m.boots
 	m.c.clock.ScheduleAfter(m.c.clock.ScaleByPace(10*time.Second), func() {
 		if boot == m.boots {
-			m.joinAsMaster(then)
+			m.retryEtcdJoin(then)
 		}
 	})
 }

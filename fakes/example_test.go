@@ -65,7 +65,7 @@ func ExampleCluster_Kube() {
 func ExampleCluster_CFS() {
 	w := fakes.New(fakes.Layout{Workers: 1})
 	xname := w.Machine("ncn-w001").XName()
-	w.SetComponent(xname, services.Component{Status: services.Configuring, Enabled: true, Desired: "management-23.11"})
+	w.SetCFSComponent(xname, services.Component{Status: services.Configuring, Enabled: true, Desired: "management-23.11"})
 	comp, err := w.CFS().Component(context.Background(), xname)
 	fmt.Println(comp.Desired, comp.Status, err)
 	// Output: management-23.11 pending <nil>
@@ -73,7 +73,7 @@ func ExampleCluster_CFS() {
 
 func ExampleCluster_CPS() {
 	w := fakes.New(fakes.Layout{Workers: 2})
-	w.SetProjector("ncn-w002", "waiting")
+	w.SetCPSPodState("ncn-w002", "waiting")
 	all, err := w.CPS().Projectors(context.Background())
 	for _, p := range all {
 		fmt.Println(p.Node, p.State)

@@ -33,10 +33,10 @@ type commandRunner struct{ c *Cluster }
 
 // KeepHostKeys implements [lifecycle.HostKeyKeeper].
 func (f commandRunner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
-	if m := f.c.connectedMachine(node.Name); m != nil {
-		return m.keepHostKeys(ctx, node, keys)
+	if m := f.c.machineOnRealHardware(node.Name); m != nil {
+		return m.keepHostKeysOnHardware(ctx, node, keys)
 	}
-	return f.c.runCall(ctx, Call{Op: KeepHostKeys, Host: node.Name, Writes: true}, func(*Call) error {
+	return f.c.runCallUnderLock(ctx, Call{Op: KeepHostKeys, Host: node.Name, Writes: true}, func(*Call) error {
 		f.c.machines[node.Name].knownHostKeys = slices.Clone(keys)
 		return nil
 	})
@@ -47,7 +47,7 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, err
 	}
-	if m := f.c.connectedMachine(node.Name); m != nil {
+	if m := f.c.machineOnRealHardware(node.Name); m != nil {
 		return m.runOnHardware(ctx, node, cmd)
 	}
 	var stdin []byte
@@ -60,7 +60,7 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 	var stdout, stderr bytes.Buffer
 	var hostKey string
 	call := Call{Op: Exec, Host: node.Name, Name: cmd.Name, Writes: !cmd.ReadOnly && isWriteCommand(cmd.Name)}
-	err := f.c.runCall(ctx, call, func(call *Call) error {
+	err := f.c.runCallUnderLock(ctx, call, func(call *Call) error {
 		m := f.c.machineAtAddress(node.Name)
 		if m == nil || !m.up {
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Exec", node.Name, "%s does not answer", node.Name)
@@ -68,11 +68,11 @@ func (f commandRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifecyc
 		if err := f.checkHostKey(m, node, cmd); err != nil {
 			return err
 		}
-		hostKey = m.authorizedKey()
+		hostKey = m.cachedPublicHostKey()
 		if m.pendingPower == power.On {
 			m.pendingPower = "" // an answer shows that the machine is on
 		}
-		return f.c.runScript(m, call, cmd, bytes.NewReader(stdin), &stdout, &stderr)
+		return f.c.simulateScript(m, call, cmd, bytes.NewReader(stdin), &stdout, &stderr)
 	})
 	result := lifecycle.Result{Stdout: stdout.Bytes(), Stderr: stderr.Bytes(), HostKey: hostKey}
 	if err == nil && cmd.Stdout != nil {
@@ -92,7 +92,7 @@ func (f commandRunner) checkHostKey(m *Machine, node lifecycle.Node, cmd lifecyc
 	if len(accepted) == 0 {
 		accepted = f.c.machines[node.Name].knownHostKeys
 	}
-	if !cmd.AcceptUnknownHost && !slices.Contains(accepted, m.authorizedKey()) {
+	if !cmd.AcceptUnknownHost && !slices.Contains(accepted, m.cachedPublicHostKey()) {
 		return lifecycle.Errorf(lifecycle.Denied, "fakes.Exec", node.Name,
 			"the host key of %s is not the expected one; nothing was run", node.Name)
 	}
@@ -114,13 +114,13 @@ func isWriteCommand(name string) bool {
 	return true
 }
 
-// runScript simulates the script of that name. The caller holds the lock.
-func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer) error {
+// simulateScript simulates the script of that name. The caller holds the lock.
+func (c *Cluster) simulateScript(m *Machine, call *Call, cmd lifecycle.Command, stdin io.Reader, stdout, stderr io.Writer) error {
 	switch cmd.Name {
 	case "ncn.inspect":
-		m.printInspection(stdout)
+		m.printIdentityAndState(stdout)
 	case "ncn.disks":
-		_, _ = stdout.Write(m.devices.CachedReport())
+		_, _ = stdout.Write(m.devices.CachedDiskReport())
 	case "ncn.wipe-start":
 		return m.startWipe(call, cmd.Args, stdin, stdout)
 	case "ncn.wipe-fence":
@@ -148,7 +148,7 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 	case "ncn.api-audiences":
 		m.addAPIAudiences()
 	case "ncn.etcd-stop":
-		m.setService(etcdUnit, false)
+		m.setServiceEnabled(etcdUnit, false)
 	case "ncn.etcd-restart":
 		return m.restartEtcdWithoutData(cmd.Args, stderr)
 	case "ncn.reboot":
@@ -172,11 +172,11 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 	case "ncn.features", "ncn.worker-prechecks", "ncn.image-cleanup", "ncn.docs-fetch", "ncn.ceph-pull":
 		return m.runFeatureScript(cmd.Name, cmd.Args, stdout, stderr)
 	case "ncn.osds":
-		_, _ = io.WriteString(stdout, m.devices.LogicalVolumes())
+		_, _ = io.WriteString(stdout, m.devices.FormatLVSOutput())
 	case "ncn.osds-remove-files":
 		m.removeOSDFiles(cmd.Args[0], cmd.Args[1:])
 	case "ncn.ceph-service":
-		m.setService(cephTarget, cmd.Args[0] == "enable")
+		m.setServiceEnabled(cephTarget, cmd.Args[0] == "enable")
 	case "ncn.authorize":
 		m.addAuthorizedKey(cmd.Args[0])
 	case squeueJobs:
@@ -199,7 +199,7 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 		}
 		defer m.recordRestartCommand(*call) // the command may take long
 		if strings.HasPrefix(cmd.Name, "maintenance.") && cmd.Stdin != nil {
-			return m.runPlugin(f, cmd.Args, stdin)
+			return m.runPluginScript(f, cmd.Args, stdin)
 		}
 		c.mu.Unlock()
 		defer c.mu.Lock()
@@ -208,12 +208,12 @@ func (c *Cluster) runScript(m *Machine, call *Call, cmd lifecycle.Command, stdin
 	return nil
 }
 
-func (m *Machine) printInspection(w io.Writer) {
+func (m *Machine) printIdentityAndState(w io.Writer) {
 	if f := m.files["/etc/cray/xname"]; f != nil {
 		fmt.Fprintf(w, "xname %s\ninstalled %d.%09d\n", bytes.TrimSpace(f.Data), f.ModTime.Unix(), f.ModTime.Nanosecond())
 	}
 	fmt.Fprintf(w, "uuid %s\nboot %s\ncmdline %s\n", m.uuid, m.bootID, m.cmdline)
-	if !m.runsCloudInit() {
+	if !m.isCloudInitRunning() {
 		fmt.Fprintln(w, "cloud-init finished")
 	} else {
 		fmt.Fprintln(w, "cloud-init running")

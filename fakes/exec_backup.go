@@ -18,7 +18,7 @@ import (
 func (m *Machine) printChangedFiles(paths []string, w io.Writer) {
 	since := cmp.Or(m.files[cloudInitDisabled], m.files["/etc/cray/xname"], &File{})
 	for _, p := range paths {
-		for _, name := range m.findChanged("/"+p, since.ModTime) {
+		for _, name := range m.filesChangedAfter("/"+p, since.ModTime) {
 			fmt.Fprintln(w, name)
 		}
 	}
@@ -125,7 +125,7 @@ func (m *Machine) applyRestoreStep(step, to, name string, arrived map[string]*Fi
 	case "move":
 		from := path.Join(path.Dir(to), name, path.Base(to))
 		for at, f := range arrived {
-			if isUnder(from, at) {
+			if isPathUnder(from, at) {
 				m.files[to+at[len(from):]], m.changed[f] = f, m.c.clock.Now()
 			}
 		}

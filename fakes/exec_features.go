@@ -20,22 +20,22 @@ const (
 	upgradeState  = "/etc/cray/upgrade/csm/csm-"
 )
 
-// ProjectByDVS makes workers serve compute nodes by DVS, as the product COS arranges: each has the
+// EnableDVSProjection makes workers serve compute nodes by DVS, as the product COS arranges: each has the
 // module dvs and a pod of CPS (docs-csm 1.4, check-dvs-services.yaml). After an installation, CFS loads
 // the module again.
-func (c *Cluster) ProjectByDVS(workers ...string) {
+func (c *Cluster) EnableDVSProjection(workers ...string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, name := range workers {
 		c.machines[name].servesDVS = true
-		c.machines[name].configureProjection()
-		c.cps.addProjector(name, projectorRunning)
+		c.machines[name].configureDVSAndISCSI()
+		c.cps.addPod(name, projectorRunning)
 	}
 }
 
-// ProjectByISCSI makes workers iSCSI targets with one client each (docs-csm, iSCSI_SBPS_Verification.md).
+// EnableISCSIProjection makes workers iSCSI targets with one client each (docs-csm, iSCSI_SBPS_Verification.md).
 // After an installation, CFS sets the target up again, without clients.
-func (c *Cluster) ProjectByISCSI(workers ...string) {
+func (c *Cluster) EnableISCSIProjection(workers ...string) {
 	for _, name := range workers {
 		c.Kubernetes().ChangeNode(name, func(n *kube.Node) { n.Labels["iscsi"] = "sbps" })
 	}
@@ -44,7 +44,7 @@ func (c *Cluster) ProjectByISCSI(workers ...string) {
 	for _, name := range workers {
 		m := c.machines[name]
 		m.servesISCSI = true
-		m.configureProjection()
+		m.configureDVSAndISCSI()
 		m.putFile(m.iscsiTargetDir()+"/dynamic_sessions", "iqn.2023-06.csm.iscsi:x1000c0s0b0n0\n", 0o444)
 	}
 }
@@ -54,8 +54,8 @@ func (m *Machine) iscsiTargetDir() string {
 	return "/sys/kernel/config/target/iscsi/iqn.2023-06.csm.iscsi:" + m.node.Name + "/tpgt_1"
 }
 
-// configureProjection simulates the layers of CFS for DVS and iSCSI.
-func (m *Machine) configureProjection() {
+// configureDVSAndISCSI simulates the layers of CFS for DVS and iSCSI.
+func (m *Machine) configureDVSAndISCSI() {
 	if m.servesDVS {
 		m.mkdirAll(dvsModule, 0o755)
 	}
@@ -65,15 +65,15 @@ func (m *Machine) configureProjection() {
 	}
 }
 
-// printFeatures simulates features.sh.
-func (m *Machine) printFeatures(stdout io.Writer) {
+// printCSMFeatures simulates features.sh.
+func (m *Machine) printCSMFeatures(stdout io.Writer) {
 	report := func(feature string, has bool) {
 		if has {
 			fmt.Fprintln(stdout, feature)
 		}
 	}
 	report("dvs", m.files[dvsModule] != nil)
-	report("prechecks", m.findPrechecks() != "")
+	report("prechecks", m.findPrechecksScript() != "")
 	report("image-cleanup", m.files[cleanupScript] != nil)
 	report("spire-script", m.files[spireScript] != nil)
 	report("docs", m.files[promoteScript] != nil)
@@ -87,7 +87,7 @@ func (m *Machine) printFeatures(stdout io.Writer) {
 	}
 }
 
-func (m *Machine) findPrechecks() string {
+func (m *Machine) findPrechecksScript() string {
 	for _, product := range []string{"uss", "cne", "cos"} {
 		if script := "/opt/cray/shasta/" + product + "/bin/prechecks_for_worker_reboots"; m.files[script] != nil {
 			return script
@@ -100,9 +100,9 @@ func (m *Machine) findPrechecks() string {
 func (m *Machine) runFeatureScript(name string, args []string, stdout, stderr io.Writer) error {
 	switch name {
 	case "ncn.features":
-		m.printFeatures(stdout)
+		m.printCSMFeatures(stdout)
 	case "ncn.worker-prechecks":
-		if m.fileContains(m.findPrechecks(), "exit 1") {
+		if m.fileContains(m.findPrechecksScript(), "exit 1") {
 			return &exitError{1}
 		}
 	case "ncn.image-cleanup":

@@ -13,10 +13,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// runPlugin simulates maintenance/scripts/run.sh around a test's script. A script that returns
+// runPluginScript simulates maintenance/scripts/run.sh around a test's script. A script that returns
 // Unknown has lost its connection: if the machine went down meanwhile, the shutdown has ended the
 // script with SIGTERM. The caller holds the lock.
-func (m *Machine) runPlugin(script CommandFunc, args []string, stdin io.Reader) error {
+func (m *Machine) runPluginScript(script CommandFunc, args []string, stdin io.Reader) error {
 	input, _ := io.ReadAll(stdin)
 	record, boot := strings.TrimSpace(string(input)), m.bootID
 	if m.files[record] != nil {

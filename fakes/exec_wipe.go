@@ -74,7 +74,7 @@ type wipeProcess struct {
 	undo    []func() // restarts the stopped services, in reverse order
 }
 
-func (p *wipeProcess) appendState(format string, args ...any) {
+func (p *wipeProcess) appendToStateFile(format string, args ...any) {
 	old, _ := p.m.readFile(p.dir + "/state")
 	p.m.putFile(p.dir+"/state", string(old)+fmt.Sprintf(format, args...)+"\n", 0o600)
 }
@@ -85,29 +85,29 @@ func (p *wipeProcess) runWipe() {
 		return
 	}
 	m.pid++
-	p.appendState("pid %d", m.pid)
+	p.appendToStateFile("pid %d", m.pid)
 	m.putFile(p.dir+"/alive", "", 0o600) // marks the process as running
-	if why := p.checkPreconditions(); why != "" {
+	if why := p.checkIdentityAndDisks(); why != "" {
 		p.exitWithState("refused " + why)
 		return
 	}
 	if why := p.stopServicesAndUnmount(); why != "" {
-		p.abortAndRestore(why)
+		p.abortAndRestartServices(why)
 		return
 	}
 	if why := p.checkDevicesFree(); why != "" {
-		p.abortAndRestore(why)
+		p.abortAndRestartServices(why)
 		return
 	}
 	for _, medium := range p.input["medium"] {
 		if m.devices.Eject(medium) != nil {
-			p.abortAndRestore(medium + " is not ejected")
+			p.abortAndRestartServices(medium + " is not ejected")
 			return
 		}
 	}
 	m.mkdirAll("/var/lib/lifecycle", 0o700)
 	m.putFile(wipedMark, p.run+"\n", 0o600)
-	p.appendState("erasing")
+	p.appendToStateFile("erasing")
 	for _, group := range p.input["group"] {
 		if m.removeVolumeGroup(group) != nil {
 			p.exitWithState("failed volume group " + group + " is not removed")
@@ -119,7 +119,7 @@ func (p *wipeProcess) runWipe() {
 			p.exitWithState("failed " + array + " is not erased")
 			return
 		}
-		if m.devices.StopArray(array) != nil {
+		if m.devices.StopRAIDArray(array) != nil {
 			p.exitWithState("failed array " + array + " does not stop")
 			return
 		}
@@ -129,7 +129,7 @@ func (p *wipeProcess) runWipe() {
 			p.exitWithState("failed " + crypt + " is not erased")
 			return
 		}
-		if m.devices.CloseCrypt(crypt) != nil {
+		if m.devices.CloseLUKSDevice(crypt) != nil {
 			p.exitWithState("failed the LUKS container " + crypt + " does not close")
 			return
 		}
@@ -142,7 +142,7 @@ func (p *wipeProcess) runWipe() {
 			p.exitWithState("failed the partition table of " + disk + " is not erased")
 			return
 		}
-		p.appendState("erased %s", disk)
+		p.appendToStateFile("erased %s", disk)
 	}
 	p.eraseDisks(p.input["disk"])
 }
@@ -166,21 +166,21 @@ func (p *wipeProcess) checkDevicesFree() string {
 			if d.Unreadable {
 				return d.Name + " cannot be read"
 			}
-			if !slices.ContainsFunc(p.m.devices.ListDevices(d.Name), stacked) && p.m.devices.OpenExclusive(d.Name) != nil {
+			if !slices.ContainsFunc(p.m.devices.ListDevices(d.Name), stacked) && p.m.devices.TryOpenExclusive(d.Name) != nil {
 				return d.Name + hidden
 			}
 		}
 	}
 	for _, array := range slices.Concat(p.input["array"], p.input["crypt"]) {
-		if p.m.devices.OpenExclusive(array) != nil {
+		if p.m.devices.TryOpenExclusive(array) != nil {
 			return array + hidden
 		}
 	}
 	return ""
 }
 
-// abortAndRestore ends a wipe before its first write, and restarts the stopped services.
-func (p *wipeProcess) abortAndRestore(why string) {
+// abortAndRestartServices ends a wipe before its first write, and restarts the stopped services.
+func (p *wipeProcess) abortAndRestartServices(why string) {
 	for _, undo := range slices.Backward(p.undo) {
 		undo()
 	}
@@ -190,7 +190,7 @@ func (p *wipeProcess) abortAndRestore(why string) {
 	p.exitWithState("failed " + why)
 }
 
-func (p *wipeProcess) checkPreconditions() string {
+func (p *wipeProcess) checkIdentityAndDisks() string {
 	m := p.m
 	for _, id := range [][2]string{{"xname", "/etc/cray/xname"}, {"uuid", "/sys/class/dmi/id/product_uuid"}, {"boot", "/proc/sys/kernel/random/boot_id"}} {
 		tag := id[0]
@@ -200,7 +200,7 @@ func (p *wipeProcess) checkPreconditions() string {
 			return fmt.Sprintf("this machine's %s is %s, the plan's is %s", tag, strings.TrimSpace(string(got)), want)
 		}
 	}
-	if fmt.Sprintf("%x", sha256.Sum256(m.devices.CachedReport())) != strings.Join(p.input["digest"], "\n") {
+	if fmt.Sprintf("%x", sha256.Sum256(m.devices.CachedDiskReport())) != strings.Join(p.input["digest"], "\n") {
 		return "the disks are not as they were when they were judged"
 	}
 	if len(p.input["disk"])+len(p.input["group"])+len(p.input["table"]) == 0 {
@@ -214,12 +214,12 @@ func (p *wipeProcess) stopServicesAndUnmount() string {
 		if unit == "containerd.service" {
 			p.m.stopPods()
 		}
-		p.m.setService(unit, false)
-		p.undo = append(p.undo, func() { p.m.setService(unit, true) })
+		p.m.setServiceEnabled(unit, false)
+		p.undo = append(p.undo, func() { p.m.setServiceEnabled(unit, true) })
 	}
 	for _, at := range p.input["umount"] {
 		var mounted []string
-		for line := range strings.Lines(string(p.m.devices.FormatMounts())) {
+		for line := range strings.Lines(string(p.m.devices.FormatProcMounts())) {
 			if fields := strings.Fields(line); fields[1] == at {
 				mounted = fields
 			}
@@ -262,13 +262,13 @@ func (p *wipeProcess) eraseDisks(disks []string) {
 			p.exitWithState("failed the partition table of " + disks[0] + " is not erased")
 			return
 		}
-		p.appendState("erased %s", disks[0])
+		p.appendToStateFile("erased %s", disks[0])
 		p.eraseDisks(disks[1:])
 	})
 }
 
 func (p *wipeProcess) exitWithState(state string) {
-	p.appendState("%s", state)
+	p.appendToStateFile("%s", state)
 	delete(p.m.files, p.dir+"/alive")
 }
 

@@ -140,9 +140,9 @@ func (f fault) waitForDelay(ctx context.Context, call Call) error {
 // MisreportPower makes matching reads of the power state return the opposite state. m.Op must be [PowerState].
 func (c *Cluster) MisreportPower(m Match) { c.addFault(&fault{Match: m, lie: true}) }
 
-// falsePowerState returns the wrong power state. If a run waits for this state, the checks accept the answer as an observation, because
+// misreportPowerState returns the wrong power state. If a run waits for this state, the checks accept the answer as an observation, because
 // the run cannot detect the lie.
-func (m *Machine) falsePowerState() power.State {
+func (m *Machine) misreportPowerState() power.State {
 	told := power.On
 	if m.power == power.On {
 		told = power.Off

@@ -19,7 +19,7 @@ func sendPowerAction(t *testing.T, w *fakes.Cluster, node string, a power.Action
 	bmc := power.BMC{Host: w.Machine(node).BMC()}
 	require.NoError(t, w.Power().Do(t.Context(), bmc, a))
 	time.Sleep(time.Second)
-	w.Advance()
+	w.RunDueTimers()
 }
 
 // reinstallNode ends when cloud-init does.

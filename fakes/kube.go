@@ -37,8 +37,8 @@ func (c *Cluster) initKubernetes() {
 	cfg := memkube.Config{
 		EvictTime:          c.layout.EvictTime,
 		EtcdClusterObjects: c.Release() < CSM16,
-		Hooks:              c.Release().workflowHooks(),
-		OnUncordon:         c.checkUncordon,
+		Hooks:              c.Release().workflowHookLabels(),
+		OnUncordon:         c.checkRunMayUncordon,
 	}
 	for _, m := range c.sortedMachines() {
 		cfg.Machines = append(cfg.Machines, memkube.Machine{Node: m.node, State: m.stateForKubernetes, OnNodeReady: m.clearOutage})

@@ -33,7 +33,7 @@ func TestKubeConforms(t *testing.T) {
 			AddPod:    func(_ context.Context, p kube.Pod) error { d.AddPod(p); return nil },
 			AddBudget: func(_ context.Context, b kube.Budget) error { d.AddBudget(b); return nil },
 			Object:    kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "nexus", Name: "cray-precache-images"},
-			Compact:   d.Compact,
+			Compact:   d.CompactWatchHistory,
 		})
 		require.Empty(t, w.Check())
 	})

@@ -59,12 +59,12 @@ type Machine struct {
 
 func (c *Cluster) addMachine(n lifecycle.Node) {
 	m := &Machine{c: c, node: n, uuid: stableid.UUID("dmi", n.Name), power: power.On, xname: n.XName, pid: 1000}
-	m.devices = blockdev.Set{Disks: blockdev.NewDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskErase(m, d) }}
+	m.devices = blockdev.Set{Disks: blockdev.NewBlankDisks(n), OnErase: func(d *blockdev.Device) { c.checkDiskEraseInvariants(m, d) }}
 	m.layOutDisks()
-	image := c.Release().firstImage(n.Role)
-	m.image = image.MetalServer("")
+	image := c.Release().initialImageForRole(n.Role)
+	m.image = image.MetalServerURL("")
 	m.generation = 1
-	m.knownHostKeys = []string{m.authorizedKey()}
+	m.knownHostKeys = []string{m.cachedPublicHostKey()}
 	c.machines[n.Name], c.byXName[n.XName], c.byBMC[n.BMC] = m, m, m
 	params := fmt.Sprintf("console=tty0 ip=mgmt0:dhcp ip=hsn0:auto6 rd.luks metal.server=%s metal.no-wipe=1 root=live:LABEL=SQFSRAID "+
 		"rd.live.overlay=LABEL=ROOTRAID hostname=%s append nosplash quiet", m.image, n.Name)
@@ -72,7 +72,7 @@ func (c *Cluster) addMachine(n lifecycle.Node) {
 	c.addCFSComponent(m)
 	c.addHSMLocks(m)
 	c.addBMCCredential(m)
-	m.startSystem(params)
+	m.startOS(params)
 	m.finishBoot()
 }
 
@@ -102,16 +102,16 @@ func (m *Machine) HostKey() ed25519.PrivateKey {
 	return stableid.HostKey(m.node.Name, m.generation)
 }
 
-// Up reports whether the operating system answers.
-func (m *Machine) Up() bool {
+// IsUp reports whether the operating system answers.
+func (m *Machine) IsUp() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
 	return m.up
 }
 
-// Down returns a channel that is closed when the present boot ends.
-func (m *Machine) Down() <-chan struct{} {
+// ShutdownChan returns a channel that is closed when the present boot ends.
+func (m *Machine) ShutdownChan() <-chan struct{} {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.down
@@ -131,15 +131,15 @@ func (m *Machine) XName() string { return m.node.XName }
 // BMC returns the name and address of the machine's BMC.
 func (m *Machine) BMC() string { return m.node.BMC }
 
-// AuthorizedKey returns the running system's host key in authorized_keys form.
-func (m *Machine) AuthorizedKey() string {
+// PublicHostKey returns the running system's host key in authorized_keys form.
+func (m *Machine) PublicHostKey() string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.authorizedKey()
+	return m.cachedPublicHostKey()
 }
 
-// authorizedKey caches the key, because generating one is slow.
-func (m *Machine) authorizedKey() string {
+// cachedPublicHostKey caches the key, because generating one is slow.
+func (m *Machine) cachedPublicHostKey() string {
 	if m.keyGeneration != m.generation {
 		m.key, m.keyGeneration = stableid.AuthorizedKey(stableid.HostKey(m.node.Name, m.generation)), m.generation
 	}
@@ -185,7 +185,7 @@ func (m *Machine) ReplaceDisks() error {
 			continue
 		}
 		blank := &blockdev.Device{Name: old.Name, Type: old.Type, Size: old.Size, Tran: old.Tran, Model: old.Model, Transport: old.Transport}
-		blank.WWN, blank.Serial = stableid.Disk(m.node.Name, old.Name, old.WWN)
+		blank.WWN, blank.Serial = stableid.DiskWWNAndSerial(m.node.Name, old.Name, old.WWN)
 		m.devices.Disks[i] = blank
 	}
 	m.devices.ErasedTables = nil

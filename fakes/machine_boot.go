@@ -20,14 +20,14 @@ import (
 // losePower ends the boot at once.
 func (m *Machine) losePower() {
 	m.power = power.Off
-	m.stopSystem()
+	m.stopOS()
 }
 
-func (m *Machine) stopSystem() {
+func (m *Machine) stopOS() {
 	if m.up {
 		m.up, m.downSince = false, m.c.clock.Now()
 		close(m.down)
-		m.recordOutage()
+		m.attributeOutageToRun()
 		m.c.kube.HandleKubeletStop(m.node.Name)
 		if m.node.Role == lifecycle.Master {
 			_ = m.c.etcd.Stop(m.node.Name)
@@ -35,7 +35,7 @@ func (m *Machine) stopSystem() {
 	}
 	m.boots++ // invalidates the timers of the previous boot
 	m.stopPods()
-	m.stopProjector()
+	m.removeCPSPod()
 }
 
 // powerOn starts a boot: first the firmware, then the boot script or the disk.
@@ -45,13 +45,13 @@ func (m *Machine) powerOn() {
 	boot := m.boots
 	m.c.clock.ScheduleAfter(m.c.layout.POST, func() {
 		if boot == m.boots {
-			m.runFirmware(boot)
+			m.bootFromDiskOrNetwork(boot)
 		}
 	})
 }
 
-// runFirmware simulates the firmware and iPXE.
-func (m *Machine) runFirmware(boot int) {
+// bootFromDiskOrNetwork simulates the firmware and iPXE.
+func (m *Machine) bootFromDiskOrNetwork(boot int) {
 	device := m.boot.Device
 	if !m.boot.Persistent {
 		m.boot = power.Boot{Device: power.DeviceNone}
@@ -60,23 +60,23 @@ func (m *Machine) runFirmware(boot int) {
 		isMetal := func(param string) bool { return strings.HasPrefix(param, "metal.") }
 		m.cmdline = strings.Join(slices.DeleteFunc(strings.Fields(m.cmdline), isMetal), " ")
 	}
-	if device != power.PXE && m.devices.HasSystem() {
+	if device != power.PXE && m.devices.HasInstalledOS() {
 		if !m.c.isImageUnbootable(m.image) {
-			m.startSystem(m.cmdline)
+			m.startOS(m.cmdline)
 			m.finishBoot()
 		}
 		return
 	}
 	m.c.bss.RecordFetch(m.node.XName, "bootscript")
-	m.retryUntil(m.canLoadImage, func() { m.runInitramfs(boot) }) // the boot script ends in a retry
+	m.retryUntil(m.canFetchBootImage, func() { m.runInitramfs(boot) }) // the boot script ends in a retry
 }
 
 // runInitramfs simulates a network boot from the start of the kernel.
 func (m *Machine) runInitramfs(boot int) {
-	params, _ := m.c.bss.CommandLine(m.node.XName)
-	armed := cmdline.NoWipe(params) != "1"
+	params, _ := m.c.bss.KernelCommandLine(m.node.XName)
+	armed := cmdline.NoWipeValue(params) != "1"
 	if armed {
-		m.c.checkArmedBoot(m)
+		m.c.checkArmedBootHasRun(m)
 		for _, d := range m.devices.Disks {
 			if d.Tran != "usb" {
 				d.Children, d.Signature, d.Label, d.Owner = nil, "", "", ""
@@ -86,7 +86,7 @@ func (m *Machine) runInitramfs(boot int) {
 		case lifecycle.Master:
 			_ = m.c.etcd.Erase(m.node.Name)
 		case lifecycle.Storage:
-			m.c.checkDestroyedOSDs(m.node.Name)
+			m.c.checkNoOSDDataLost(m.node.Name)
 		}
 	}
 	for _, name := range m.devices.ErasedTables { // the kernel had the partitions until this boot
@@ -95,11 +95,11 @@ func (m *Machine) runInitramfs(boot int) {
 		}
 	}
 	m.devices.ErasedTables = nil
-	if !armed && !m.devices.HasSystem() && strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
+	if !armed && !m.devices.HasInstalledOS() && strings.Contains(cmdline.Value(params, "metal.server"), "/boot-images/") {
 		return // since CSM 1.5, the initramfs partitions only the disks of an armed node, and otherwise stops
 	}
-	if armed || !m.devices.HasSystem() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
-		m.installSystem(params)
+	if armed || !m.devices.HasInstalledOS() || cmdline.Value(params, "rd.live.overlay.reset") == "1" {
+		m.installOS(params)
 	}
 	if m.c.isImageUnbootable(m.image) || m.c.isImageUnbootable(cmdline.Value(params, "metal.server")) {
 		return
@@ -109,34 +109,34 @@ func (m *Machine) runInitramfs(boot int) {
 			return
 		}
 		first := m.files == nil
-		m.startSystem(params)
-		if !m.runsCloudInit() {
+		m.startOS(params)
+		if !m.isCloudInitRunning() {
 			m.finishBoot()
 			return
 		}
 		m.c.bss.RecordFetch(m.node.XName, "user-data")
 		m.c.clock.ScheduleAfter(m.c.layout.Boot-m.c.layout.Boot/2, func() {
 			if boot == m.boots {
-				m.retryUntil(func() bool { return !first || m.findDownBootSource() == nil }, m.finishBoot)
+				m.retryUntil(func() bool { return !first || m.findDownBootDependency() == nil }, m.finishBoot)
 			}
 		})
 	})
 }
 
-// installSystem simulates the installation by dracut-metal-mdsquash on empty disks.
-func (m *Machine) installSystem(params string) {
+// installOS simulates the installation by dracut-metal-mdsquash on empty disks.
+func (m *Machine) installOS(params string) {
 	m.generation++
-	kept := m.listCephVolumes()
+	kept := m.survivingCephFiles()
 	m.clearSystemState()
 	m.image, m.cephFiles = cmdline.Value(params, "metal.server"), kept
 	m.disableCFSComponent()
 	m.layOutDisks()
-	m.devices.LayOutVolumes(m.node.Role)
+	m.devices.CreateMissingLogicalVolumes(m.node.Role)
 }
 
-// listCephVolumes returns the files on the volumes of a storage node, if these exist. cloud-init does
+// survivingCephFiles returns the files on the volumes of a storage node, if these exist. cloud-init does
 // not format a volume that has the wanted label (cc_disk_setup.py, "skipping formating").
-func (m *Machine) listCephVolumes() map[string]*File {
+func (m *Machine) survivingCephFiles() map[string]*File {
 	if d := m.devices.FindDevice("/dev/md127"); m.node.Role != lifecycle.Storage || d == nil || len(d.Children) == 0 {
 		return nil
 	}
@@ -157,12 +157,12 @@ func (m *Machine) clearSystemState() {
 	m.disabled, m.cephFiles = nil, nil
 	m.devices.ForgetInactiveVolumes()
 	if m.node.Role == lifecycle.Storage {
-		m.c.ceph.SetRunning(m.node.Name, false)
+		m.c.ceph.SetDaemonsRunning(m.node.Name, false)
 	}
 }
 
-// startSystem simulates the start of the operating system.
-func (m *Machine) startSystem(params string) {
+// startOS simulates the start of the operating system.
+func (m *Machine) startOS(params string) {
 	m.up = true
 	m.bootFinished = false
 	m.down = make(chan struct{})
@@ -185,7 +185,7 @@ func (m *Machine) startSystem(params string) {
 		}
 	}
 	for name := range m.files { // files in memory are lost
-		if isUnder("/run", name) {
+		if isPathUnder("/run", name) {
 			delete(m.files, name)
 		}
 	}
@@ -201,26 +201,26 @@ func (m *Machine) finishBoot() {
 	m.bootFinished, m.hasPods = true, m.isKubernetesNode()
 	m.finishCloudInit()
 	if m.c.kube != nil {
-		m.joinAsMaster(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
+		m.retryEtcdJoin(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
 	}
 	if !m.isKubernetesNode() {
 		m.clearOutage()
 	}
-	m.reportCFSState()
-	m.startProjector()
+	m.scheduleCFSConfiguration()
+	m.startPendingCPSPod()
 }
 
-// canLoadImage reports whether the machine gets the files of its next network boot.
-func (m *Machine) canLoadImage() bool {
+// canFetchBootImage reports whether the machine gets the files of its next network boot.
+func (m *Machine) canFetchBootImage() bool {
 	d, _ := m.c.bss.BootData(m.node.XName)
 	params := d.CommandLine()
-	onDisk := cmdline.NoWipe(params) == "1" && m.devices.HasSystem() && cmdline.Value(params, "rd.live.overlay.reset") != "1"
-	return m.c.servesS3(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
+	onDisk := cmdline.NoWipeValue(params) == "1" && m.devices.HasInstalledOS() && cmdline.Value(params, "rd.live.overlay.reset") != "1"
+	return m.c.hasS3ServerExcept(nil) && m.c.hasBootImage(d.Kernel) && (onDisk || m.c.hasBootImage(cmdline.Value(params, "metal.server")))
 }
 
-// findDownBootSource returns a node that is down, and from which the machine's first boot copies files
+// findDownBootDependency returns a node that is down, and from which the machine's first boot copies files
 // (node-images, kubernetes-cloudinit.sh). A real node waits only 10 minutes for ncn-s001.
-func (m *Machine) findDownBootSource() *Machine {
+func (m *Machine) findDownBootDependency() *Machine {
 	global, _ := m.c.bss.BootData(bss.Global)
 	first, _ := global.CloudInit.MetaData["first-master-hostname"].(string)
 	for _, name := range []string{first, "ncn-s001"} {
@@ -262,14 +262,14 @@ func (m *Machine) startCloudInit() {
 	}
 }
 
-func (m *Machine) runsCloudInit() bool {
+func (m *Machine) isCloudInitRunning() bool {
 	return m.files[cloudInitEnabled] != nil && m.files[cloudInitResult] == nil
 }
 
 // finishCloudInit simulates the last stage, in which CSM turns cloud-init off for all later boots
 // (docs-csm, operations/node_management/Rebuild_NCNs/Power_Cycle_and_Rebuild_Nodes.md).
 func (m *Machine) finishCloudInit() {
-	if !m.runsCloudInit() {
+	if !m.isCloudInitRunning() {
 		return
 	}
 	m.putFile(cloudInitDisabled, "", 0o644)
@@ -283,7 +283,7 @@ func (m *Machine) finishCloudInit() {
 
 // phoneHome simulates a post to /phone-home of BSS, which fails for a node without an entry.
 func (m *Machine) phoneHome() {
-	said := membss.PhoneHome{ED25519: m.authorizedKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
+	said := membss.PhoneHome{ED25519: m.cachedPublicHostKey(), InstanceID: m.node.XName, Hostname: m.node.Name, FQDN: m.node.Name + ".nmn"}
 	store, err := m.c.bss.PrepareHostPatch(m.node.XName, m.c.bss.PhoneHomeParams(said, m.node.XName))
 	switch {
 	case err != nil:

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/internal/stableid"
 )
 
-// Device returns the block device of that path, or nil.
-func (m *Machine) Device(name string) *blockdev.Device {
+// BlockDevice returns the block device of that path, or nil.
+func (m *Machine) BlockDevice(name string) *blockdev.Device {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.FindDevice(name)
@@ -55,9 +55,9 @@ func (m *Machine) Unmount(at string) error {
 	return m.devices.Unmount(at, m.hasPods)
 }
 
-// Pods returns the IDs of the pods that are still running after a drain: a single pod, which represents those of DaemonSets.
+// RunningPodIDs returns the IDs of the pods that are still running after a drain: a single pod, which represents those of DaemonSets.
 // The pod has its own mount namespace, so an unmounted disk stays in use until the pod is stopped.
-func (m *Machine) Pods() []string {
+func (m *Machine) RunningPodIDs() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	if !m.hasPods {
@@ -101,18 +101,18 @@ func (m *Machine) RemoveVolumeGroup(group string) error {
 	return m.removeVolumeGroup(group)
 }
 
-// StopArray simulates `mdadm --stop`.
-func (m *Machine) StopArray(name string) error {
+// StopRAIDArray simulates `mdadm --stop`.
+func (m *Machine) StopRAIDArray(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.devices.StopArray(name)
+	return m.devices.StopRAIDArray(name)
 }
 
-// CloseCrypt simulates `cryptsetup close`.
-func (m *Machine) CloseCrypt(name string) error {
+// CloseLUKSDevice simulates `cryptsetup close`.
+func (m *Machine) CloseLUKSDevice(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.devices.CloseCrypt(name)
+	return m.devices.CloseLUKSDevice(name)
 }
 
 // Eject simulates `eject`.
@@ -122,12 +122,12 @@ func (m *Machine) Eject(name string) error {
 	return m.devices.Eject(name)
 }
 
-// OpenExclusive simulates open(2) with O_RDONLY and O_EXCL. OpenExclusive returns nil if the device is free, and otherwise an
+// TryOpenExclusive simulates open(2) with O_RDONLY and O_EXCL. TryOpenExclusive returns nil if the device is free, and otherwise an
 // error with the text of strerror(3).
-func (m *Machine) OpenExclusive(name string) error {
+func (m *Machine) TryOpenExclusive(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.devices.OpenExclusive(name)
+	return m.devices.TryOpenExclusive(name)
 }
 
 // Wipefs simulates `wipefs --all` without --force, which refuses a device in use.
@@ -144,8 +144,8 @@ func (m *Machine) ForceWipefs(name string) error {
 	return m.devices.ForceWipeSignatures(name)
 }
 
-// ZapAll simulates `sgdisk --zap-all`.
-func (m *Machine) ZapAll(name string) error {
+// ZapPartitionTable simulates `sgdisk --zap-all`.
+func (m *Machine) ZapPartitionTable(name string) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.devices.ZapPartitionTable(name)
@@ -159,11 +159,11 @@ func (m *Machine) LsblkJSON() []byte {
 	return m.devices.LsblkJSON()
 }
 
-// LogicalVolumes returns the output of `lvs --noheadings --separator ' ' --options lv_dm_path,lv_tags`.
-func (m *Machine) LogicalVolumes() string {
+// FormatLVSOutput returns the output of `lvs --noheadings --separator ' ' --options lv_dm_path,lv_tags`.
+func (m *Machine) FormatLVSOutput() string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.devices.LogicalVolumes()
+	return m.devices.FormatLVSOutput()
 }
 
 func (m *Machine) stopPods() {

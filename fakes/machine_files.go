@@ -52,7 +52,7 @@ func (m *Machine) readFile(name string) ([]byte, error) {
 	case "/sys/class/dmi/id/product_uuid":
 		return []byte(m.uuid + "\n"), nil
 	case "/proc/mounts":
-		return m.devices.FormatMounts(), nil
+		return m.devices.FormatProcMounts(), nil
 	}
 	if disk, ok := strings.CutSuffix(name, "/device/transport"); ok { // below /sys/class/block
 		if d := m.devices.FindDevice("/dev/" + path.Base(disk)); d != nil && d.Transport != "" {
@@ -164,7 +164,7 @@ func (m *Machine) Remove(name string) error {
 		return &fs.PathError{Op: "remove", Path: name, Err: fs.ErrNotExist}
 	}
 	for other := range m.files {
-		if other != name && isUnder(name, other) {
+		if other != name && isPathUnder(name, other) {
 			return &fs.PathError{Op: "remove", Path: name, Err: fmt.Errorf("directory not empty")}
 		}
 	}
@@ -175,8 +175,8 @@ func (m *Machine) Remove(name string) error {
 	return nil
 }
 
-// Files returns the paths at and under dir, sorted.
-func (m *Machine) Files(dir string) []string {
+// ListPathsUnder returns the paths at and under dir, sorted.
+func (m *Machine) ListPathsUnder(dir string) []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	return m.filesUnder(dir)
@@ -185,7 +185,7 @@ func (m *Machine) Files(dir string) []string {
 func (m *Machine) filesUnder(dir string) []string {
 	var names []string
 	for name := range m.files {
-		if isUnder(dir, name) {
+		if isPathUnder(dir, name) {
 			names = append(names, name)
 		}
 	}
@@ -229,9 +229,9 @@ func (m *Machine) checkParentDir(op, name string) error {
 	return nil
 }
 
-// Create simulates open(2) with O_CREAT. Create makes a missing file with the given mode, and empties an existing one if
+// CreateFile simulates open(2) with O_CREAT. Create makes a missing file with the given mode, and empties an existing one if
 // truncate is set. Kernel files and block devices are refused.
-func (m *Machine) Create(name string, mode fs.FileMode, truncate bool) error {
+func (m *Machine) CreateFile(name string, mode fs.FileMode, truncate bool) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	name = m.resolveSymlinks(name)
@@ -242,7 +242,7 @@ func (m *Machine) Create(name string, mode fs.FileMode, truncate bool) error {
 	switch {
 	case name == "/" || ok && f.Mode.IsDir():
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EISDIR}
-	case m.devices.FindDevice(name) != nil || isUnder("/proc", name) || isUnder("/sys", name):
+	case m.devices.FindDevice(name) != nil || isPathUnder("/proc", name) || isPathUnder("/sys", name):
 		return &fs.PathError{Op: "open", Path: name, Err: syscall.EACCES}
 	case !ok:
 		m.files[name] = &File{Mode: mode.Perm(), ModTime: m.c.clock.Now()}
@@ -252,8 +252,8 @@ func (m *Machine) Create(name string, mode fs.FileMode, truncate bool) error {
 	return nil
 }
 
-// Append appends data to an existing file.
-func (m *Machine) Append(name string, data []byte) error {
+// AppendToFile appends data to an existing file.
+func (m *Machine) AppendToFile(name string, data []byte) error {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	f, ok := m.files[m.resolveSymlinks(name)]
@@ -297,7 +297,7 @@ func (m *Machine) Rename(from, to string) error {
 	if old, ok := m.files[to]; ok && old.Mode.IsDir() && (!f.Mode.IsDir() || len(m.filesUnder(to)) > 1) {
 		return &fs.PathError{Op: "rename", Path: to, Err: syscall.EEXIST}
 	}
-	if from != to && isUnder(from, to) {
+	if from != to && isPathUnder(from, to) {
 		return &fs.PathError{Op: "rename", Path: to, Err: errors.New("cannot move a directory into itself")}
 	}
 	for _, name := range m.filesUnder(from) {
@@ -308,21 +308,21 @@ func (m *Machine) Rename(from, to string) error {
 	return nil
 }
 
-// FindChanged returns the files and links at and under dir that were created or changed after a
+// FilesChangedAfter returns the files and links at and under dir that were created or changed after a
 // time, as find -cnewer does.
-func (m *Machine) FindChanged(dir string, after time.Time) []string {
+func (m *Machine) FilesChangedAfter(dir string, after time.Time) []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	return m.findChanged(dir, after)
+	return m.filesChangedAfter(dir, after)
 }
 
-func (m *Machine) findChanged(dir string, after time.Time) []string {
+func (m *Machine) filesChangedAfter(dir string, after time.Time) []string {
 	return slices.DeleteFunc(m.filesUnder(dir), func(name string) bool {
 		f := m.files[name]
 		return f.Mode.IsDir() || !f.ModTime.After(after) && !m.changed[f].After(after)
 	})
 }
 
-func isUnder(dir, file string) bool {
+func isPathUnder(dir, file string) bool {
 	return file == dir || strings.HasPrefix(file, strings.TrimSuffix(path.Clean(dir), "/")+"/")
 }

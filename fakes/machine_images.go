@@ -12,16 +12,16 @@ import (
 // pullImageCommand is the name of the command that pulls a container image.
 const pullImageCommand = "ncn.pull-image"
 
-// Images returns the sorted names of the pulled container images on the machine. An installation removes all images.
-func (m *Machine) Images() []string {
+// PulledImages returns the sorted names of the pulled container images on the machine. An installation removes all images.
+func (m *Machine) PulledImages() []string {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
 	return slices.Sorted(maps.Keys(m.images))
 }
 
-// RefuseImage makes pulls of that image fail.
-func (c *Cluster) RefuseImage(image string) {
+// FailImagePull makes pulls of that image fail.
+func (c *Cluster) FailImagePull(image string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.refusedImages[image] = true

@@ -28,8 +28,8 @@ func (m *Machine) writeMasterFiles() {
 	m.putFile(apiManifest, "spec:\n  containers:\n  - command:\n    - kube-apiserver\n    - --tls-private-key-file=/etc/kubernetes/pki/apiserver.key\n", 0o600)
 	m.writeCSMScript(csmScripts[0])
 	if m.node.Name == "ncn-m001" && m.generation == 1 {
-		m.putFile(DocsRPM, string(RPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
-		m.writeDocsFiles()
+		m.putFile(DocsRPM, string(BuildEmptyRPM("docs-csm", string(m.c.Release())+".0", "1", "noarch")), 0o644)
+		m.writeDocsCSMScripts()
 	}
 	m.mkdirAll(etcdData, 0o700)
 	if m.node.Name == "ncn-m001" && m.generation == 1 {
@@ -37,8 +37,8 @@ func (m *Machine) writeMasterFiles() {
 	}
 }
 
-// writeDocsFiles writes the scripts of the package docs-csm.
-func (m *Machine) writeDocsFiles() {
+// writeDocsCSMScripts writes the scripts of the package docs-csm.
+func (m *Machine) writeDocsCSMScripts() {
 	m.putFile(promoteScript, `dir=/etc/cray/kubernetes
 mkdir -p "$dir"
 token=$(cat "$dir/token" 2>/dev/null)i
@@ -104,12 +104,12 @@ func (m *Machine) restartEtcdWithoutData(args []string, stderr io.Writer) error 
 		fmt.Fprintln(stderr, "this is another machine, or another boot, than the plan is for")
 		return &exitError{65}
 	}
-	m.setService(etcdUnit, false)
+	m.setServiceEnabled(etcdUnit, false)
 	mark := "/run/lifecycle/etcd/" + args[3]
 	if _, err := m.statFile(mark); err != nil {
 		_ = m.c.etcd.Erase(m.node.Name)
 		m.mkdirAll(mark, 0o755)
 	}
-	m.setService(etcdUnit, true)
+	m.setServiceEnabled(etcdUnit, true)
 	return nil
 }

@@ -29,7 +29,7 @@ func (c *Cluster) machineOfBMC(b power.BMC) (*Machine, string) {
 func (f powerController) withMachine(ctx context.Context, b power.BMC, call Call, effect func(*Machine, *Call) error) error {
 	m, name := f.c.machineOfBMC(b)
 	call.Host = name
-	return f.c.runCall(ctx, call, func(call *Call) error {
+	return f.c.runCallUnderLock(ctx, call, func(call *Call) error {
 		if m == nil {
 			return lifecycle.Errorf(lifecycle.Unavailable, "fakes.Power", b.Name, "no BMC answers at %q", b.Host)
 		}
@@ -42,7 +42,7 @@ func (f powerController) State(ctx context.Context, b power.BMC) (power.State, e
 	err := f.withMachine(ctx, b, Call{Op: PowerState}, func(m *Machine, call *Call) error {
 		state = m.power
 		if call.fault.lie {
-			state = m.falsePowerState()
+			state = m.misreportPowerState()
 			return nil
 		}
 		f.c.notePowerStateRead(m)
@@ -87,7 +87,7 @@ func (m *Machine) scheduleReboot() {
 	boot := m.boots
 	m.c.clock.ScheduleAfter(m.c.layout.PowerDelay, func() {
 		if boot == m.boots && m.up && !m.ignoresShutdown {
-			m.stopSystem()
+			m.stopOS()
 			m.powerOn()
 		}
 	})
@@ -116,7 +116,7 @@ func (m *Machine) applyPowerAction(action power.Action) {
 		}
 	case power.ActionSoftOff:
 		if m.power == power.On && !m.ignoresShutdown {
-			m.stopSystem()
+			m.stopOS()
 			boot := m.boots
 			m.c.clock.ScheduleAfter(shutdownDelays*m.c.layout.PowerDelay, func() {
 				if boot == m.boots {
@@ -140,7 +140,7 @@ func (m *Machine) applyPowerAction(action power.Action) {
 	}
 }
 
-func (f powerController) Boot(ctx context.Context, b power.BMC) (power.Boot, error) {
+func (f powerController) BootOverride(ctx context.Context, b power.BMC) (power.Boot, error) {
 	var boot power.Boot
 	err := f.withMachine(ctx, b, Call{Op: PowerBoot}, func(m *Machine, _ *Call) error {
 		boot = m.boot

@@ -26,11 +26,11 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
-	m.stopSystem()
+	m.stopOS()
 	m.power, m.bootID, m.cmdline, m.image = power.On, bootID, params, cmdline.Value(params, "metal.server")
 	if installed {
-		if cmdline.NoWipe(params) != "1" {
-			m.c.checkArmedBoot(m)
+		if cmdline.NoWipeValue(params) != "1" {
+			m.c.checkArmedBootHasRun(m)
 		}
 		m.generation++
 		m.disableCFSComponent()
@@ -38,16 +38,16 @@ func (m *Machine) ReportUp(bootID, params string, installed bool) {
 		case lifecycle.Master:
 			_ = m.c.etcd.Erase(m.node.Name)
 		case lifecycle.Storage:
-			m.c.ceph.SetRunning(m.node.Name, false)
+			m.c.ceph.SetDaemonsRunning(m.node.Name, false)
 		}
 	}
 	m.up, m.bootFinished, m.down = true, true, make(chan struct{})
-	m.joinAsMaster(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
+	m.retryEtcdJoin(func() { m.c.kube.HandleMachineBoot(m.node.Name) })
 	if !m.isKubernetesNode() {
 		m.clearOutage()
 	}
-	m.reportCFSState()
-	m.startProjector()
+	m.scheduleCFSConfiguration()
+	m.startPendingCPSPod()
 }
 
 // ReportDown records that the hardware's operating system has stopped.
@@ -55,11 +55,11 @@ func (m *Machine) ReportDown() {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
-	m.stopSystem()
+	m.stopOS()
 }
 
-// connectedMachine returns the machine of that name if it is connected to real hardware, and otherwise nil.
-func (c *Cluster) connectedMachine(name string) *Machine {
+// machineOnRealHardware returns the machine of that name if it is connected to real hardware, and otherwise nil.
+func (c *Cluster) machineOnRealHardware(name string) *Machine {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if m := c.machineAtAddress(name); m != nil && m.hardware != nil {
@@ -83,7 +83,7 @@ func (m *Machine) runOnHardware(ctx context.Context, node lifecycle.Node, cmd li
 	return result, err
 }
 
-func (m *Machine) keepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
+func (m *Machine) keepHostKeysOnHardware(ctx context.Context, node lifecycle.Node, keys []string) error {
 	return m.callHardware(ctx, Call{Op: KeepHostKeys, Writes: true}, func() error {
 		if keeper, ok := m.hardware.Exec.(lifecycle.HostKeyKeeper); ok {
 			return keeper.KeepHostKeys(ctx, node, keys)
@@ -95,13 +95,13 @@ func (m *Machine) keepHostKeys(ctx context.Context, node lifecycle.Node, keys []
 // hardwarePower uses the BMCs of connected hardware, and the simulated ones of all other machines.
 type hardwarePower struct{ powerController }
 
-func (f hardwarePower) connectedMachine(b power.BMC) *Machine {
+func (f hardwarePower) machineOnRealHardware(b power.BMC) *Machine {
 	_, name := f.c.machineOfBMC(b)
-	return f.c.connectedMachine(name)
+	return f.c.machineOnRealHardware(name)
 }
 
 func (f hardwarePower) State(ctx context.Context, b power.BMC) (state power.State, err error) {
-	m := f.connectedMachine(b)
+	m := f.machineOnRealHardware(b)
 	if m == nil {
 		return f.powerController.State(ctx, b)
 	}
@@ -118,7 +118,7 @@ func (f hardwarePower) State(ctx context.Context, b power.BMC) (state power.Stat
 }
 
 func (f hardwarePower) SystemUUID(ctx context.Context, b power.BMC) (id string, err error) {
-	m := f.connectedMachine(b)
+	m := f.machineOnRealHardware(b)
 	if m == nil {
 		return f.powerController.SystemUUID(ctx, b)
 	}
@@ -130,27 +130,27 @@ func (f hardwarePower) SystemUUID(ctx context.Context, b power.BMC) (id string, 
 }
 
 func (f hardwarePower) Do(ctx context.Context, b power.BMC, a power.Action) error {
-	m := f.connectedMachine(b)
+	m := f.machineOnRealHardware(b)
 	if m == nil {
 		return f.powerController.Do(ctx, b, a)
 	}
 	return m.callHardware(ctx, Call{Op: PowerSet, Writes: true, Detail: string(a)}, func() error { return m.hardware.Power.Do(ctx, b, a) })
 }
 
-func (f hardwarePower) Boot(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
-	m := f.connectedMachine(b)
+func (f hardwarePower) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
+	m := f.machineOnRealHardware(b)
 	if m == nil {
-		return f.powerController.Boot(ctx, b)
+		return f.powerController.BootOverride(ctx, b)
 	}
 	err = m.callHardware(ctx, Call{Op: PowerBoot}, func() (err error) {
-		boot, err = m.hardware.Power.Boot(ctx, b)
+		boot, err = m.hardware.Power.BootOverride(ctx, b)
 		return err
 	})
 	return boot, err
 }
 
 func (f hardwarePower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) error {
-	m := f.connectedMachine(b)
+	m := f.machineOnRealHardware(b)
 	if m == nil {
 		return f.powerController.SetBoot(ctx, b, boot)
 	}

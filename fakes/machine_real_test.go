@@ -25,10 +25,10 @@ func TestRebootOfConnectedHardware(t *testing.T) {
 
 		old := hardware.BootID()
 		go func() { // its firmware and its cloud-init
-			for hardware.BootID() == old || !hardware.Up() {
+			for hardware.BootID() == old || !hardware.IsUp() {
 				time.Sleep(time.Second)
 			}
-			_ = w.BootStore().Node(t.Context(), name, func(v membss.NodeView) error {
+			_ = w.BootStore().WithNodeView(t.Context(), name, func(v membss.NodeView) error {
 				v.RecordFetch(node.XName(), "bootscript")
 				return nil
 			})

@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/rpmfile"
 )
 
-// RPM returns an rpm package without files. ncn.DocsPackage accepts a file with this content.
-func RPM(name, version, release, arch string) []byte {
+// BuildEmptyRPM returns an rpm package without files. ncn.DocsPackage accepts a file with this content.
+func BuildEmptyRPM(name, version, release, arch string) []byte {
 	var b bytes.Buffer
 	lead := make([]byte, 96)
 	copy(lead, []byte{0xed, 0xab, 0xee, 0xdb, 3, 0})
@@ -41,8 +41,8 @@ func writeRPMHeader(b *bytes.Buffer, tags []rpmTag) {
 	b.Write(store.Bytes())
 }
 
-// LockPackages locks a node's package database for a time, like a configuration run.
-func (c *Cluster) LockPackages(node string, d time.Duration) {
+// LockRPMDatabase locks a node's package database for a time, like a configuration run.
+func (c *Cluster) LockRPMDatabase(node string, d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
@@ -51,9 +51,9 @@ func (c *Cluster) LockPackages(node string, d time.Duration) {
 	c.clock.ScheduleAfter(d, func() { m.rpmLocks-- })
 }
 
-// Package returns the name, version and architecture (NEVRA) of an installed package, and whether it is installed. Only
+// InstalledPackage returns the name, version and architecture (NEVRA) of an installed package, and whether it is installed. Only
 // packages installed with [Machine.InstallPackage] are known.
-func (m *Machine) Package(name string) (nevra string, ok bool) {
+func (m *Machine) InstalledPackage(name string) (nevra string, ok bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
@@ -82,7 +82,7 @@ func (m *Machine) installRPM(data []byte) error {
 	}
 	m.packages[p.Name] = p.NEVRA()
 	if p.Name == "docs-csm" {
-		m.writeDocsFiles()
+		m.writeDocsCSMScripts()
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func (m *Machine) writeServiceFiles() {
 			m.files[encryptionDir+"current.yaml"] = &File{Mode: fs.ModeSymlink | 0o777, Link: encryptionDir + "default.yaml", ModTime: m.c.clock.Now()}
 		}
 	case lifecycle.Storage:
-		m.putFile(hostKeyFile, m.authorizedKey()+"\n", 0o644)
+		m.putFile(hostKeyFile, m.cachedPublicHostKey()+"\n", 0o644)
 		if m.c.Release() >= CSM16 && strings.Contains(m.image, "/boot-images/") { // metal-provision, node_images_ncn_metal
 			m.putFile(cleanupScript, "echo 'Nothing to remove.'\nexit 1\n", 0o755)
 		}
@@ -48,25 +48,25 @@ func (m *Machine) writeServiceFiles() {
 		m.putFile("/srv/cray/scripts/metal/generate_keepalived_conf.sh", "echo "+virtualAddress+"\n", 0o755)
 		if m.generation == 1 {
 			m.putFile(adminConf, kubeconfig, 0o600)
-			m.setUpBalancer()
+			m.setUpS3LoadBalancer()
 			return
 		}
 		m.putFile(haproxyProfile, "profile haproxy {\n  network inet6,\n}\n", 0o644)
 		m.putFile(haproxyConf, "", 0o644)
 		m.putFile(keepalivedConf, "", 0o644)
 		for _, unit := range []string{haproxyUnit, keepalivedUnit, spireUnit} {
-			m.setService(unit, false)
+			m.setServiceEnabled(unit, false)
 		}
 	}
 }
 
-// setUpBalancer simulates s3-balancer.sh.
-func (m *Machine) setUpBalancer() {
+// setUpS3LoadBalancer simulates s3-balancer.sh.
+func (m *Machine) setUpS3LoadBalancer() {
 	m.putFile(haproxyProfile, "profile haproxy {\n  network inet6,\n  /etc/ceph/rgw.pem r,\n}\n", 0o644)
 	m.putFile(haproxyConf, haproxyBackend+"\n", 0o644)
 	m.putFile(keepalivedConf, virtualAddress+"\n", 0o644)
-	m.setService(haproxyUnit, true)
-	m.setService(keepalivedUnit, true)
+	m.setServiceEnabled(haproxyUnit, true)
+	m.setServiceEnabled(keepalivedUnit, true)
 }
 
 func (m *Machine) fileContains(name, text string) bool {
@@ -74,7 +74,7 @@ func (m *Machine) fileContains(name, text string) bool {
 	return err == nil && strings.Contains(string(data), text)
 }
 
-func (m *Machine) balancesS3() bool {
+func (m *Machine) runsS3LoadBalancer() bool {
 	return m.up && !m.disabled[haproxyUnit] && !m.disabled[keepalivedUnit] && m.fileContains(haproxyProfile, "rgw.pem") &&
 		m.fileContains(haproxyConf, haproxyBackend) && m.fileContains(keepalivedConf, virtualAddress)
 }
@@ -99,7 +99,7 @@ func (c *Cluster) JoinSpire() {
 func (c *Cluster) joinSpire() {
 	for _, m := range c.machines {
 		if m.up && m.node.Role == lifecycle.Storage {
-			m.setService(spireUnit, true)
+			m.setServiceEnabled(spireUnit, true)
 		}
 	}
 }
@@ -112,17 +112,17 @@ func (m *Machine) encryptionKeys() string {
 	return ""
 }
 
-// ReadsSecrets reports whether the master's API server can decrypt secrets. A test turns encryption
+// CanDecryptSecrets reports whether the master's API server can decrypt secrets. A test turns encryption
 // on by writing a key into /etc/cray/kubernetes/encryption/current.yaml. After a reinstallation, the
 // server needs that file back, and a restart (docs-csm, "Kubernetes kube-apiserver Failing").
-func (m *Machine) ReadsSecrets() bool {
+func (m *Machine) CanDecryptSecrets() bool {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
 	m.c.clock.RunDueTimers()
-	return m.readsSecrets()
+	return m.canDecryptSecrets()
 }
 
-func (m *Machine) readsSecrets() bool {
+func (m *Machine) canDecryptSecrets() bool {
 	return m.up && (m.neededKeys == "" || m.loadedKeys == m.neededKeys)
 }
 
@@ -133,15 +133,15 @@ func (m *Machine) RestartAPIServer() {
 	m.loadedKeys = m.encryptionKeys()
 }
 
-// offersService simulates has-resource.sh.
-func (m *Machine) offersService(what string) bool {
+// hasResource simulates has-resource.sh.
+func (m *Machine) hasResource(what string) bool {
 	return map[string]bool{
 		"admin.conf":      m.files[adminConf] != nil,
 		"ceph.conf":       m.files[cephConfig] != nil && m.files[wipedMark] == nil,
 		"encryption-keys": m.encryptionKeys() != "",
 		"spire-agent":     !m.disabled[spireUnit],
-		"s3-balancer":     m.balancesS3(),
-		"secrets":         m.readsSecrets(),
+		"s3-balancer":     m.runsS3LoadBalancer(),
+		"secrets":         m.canDecryptSecrets(),
 	}[what]
 }
 
@@ -156,14 +156,14 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 	switch name {
 	case "ncn.http-status":
 		for _, url := range args[1:] {
-			fmt.Fprintf(stdout, "%03d\n", m.httpStatus(url))
+			fmt.Fprintf(stdout, "%03d\n", m.s3HTTPStatus(url))
 		}
 	case "ncn.has-resource":
-		fmt.Fprintln(stdout, map[bool]string{true: "yes", false: "no"}[m.offersService(args[0])])
+		fmt.Fprintln(stdout, map[bool]string{true: "yes", false: "no"}[m.hasResource(args[0])])
 	case "ncn.api-restart":
 		m.loadedKeys = m.encryptionKeys()
 	case "ncn.s3-balancer":
-		m.setUpBalancer()
+		m.setUpS3LoadBalancer()
 	case "ncn.admin-conf", "ncn.public-keys":
 		_, _ = stdout.Write(data)
 	case "ncn.admin-conf-install":
@@ -175,14 +175,14 @@ func (m *Machine) runServiceScript(name string, args []string, stdin io.Reader, 
 	return nil
 }
 
-// SetService enables and starts a service, or stops and disables it. SetService does not end processes.
-func (m *Machine) SetService(unit string, on bool) {
+// SetServiceEnabled enables and starts a service, or stops and disables it. SetServiceEnabled does not end processes.
+func (m *Machine) SetServiceEnabled(unit string, on bool) {
 	m.c.mu.Lock()
 	defer m.c.mu.Unlock()
-	m.setService(unit, on)
+	m.setServiceEnabled(unit, on)
 }
 
-func (m *Machine) setService(unit string, on bool) {
+func (m *Machine) setServiceEnabled(unit string, on bool) {
 	if m.disabled == nil {
 		m.disabled = map[string]bool{}
 	}
@@ -190,7 +190,7 @@ func (m *Machine) setService(unit string, on bool) {
 	m.hasPods = m.hasPods || on && unit == "kubelet.service"
 	if unit == cephTarget {
 		_, err := m.statFile(cephConfig) // Ceph does not start without its files
-		m.c.ceph.SetRunning(m.node.Name, on && err == nil)
+		m.c.ceph.SetDaemonsRunning(m.node.Name, on && err == nil)
 	}
 	switch {
 	case unit != etcdUnit || m.node.Role != lifecycle.Master:

@@ -30,12 +30,12 @@ func TestReplacedDisksAreBlankAndOSDsStay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.New(fakes.Layout{Release: fakes.CSM12, Storage: 3})
 		m := w.Machine("ncn-s002")
-		system, osd := *m.Device("/dev/sde"), m.ListDevices("/dev/sdg")
+		system, osd := *m.BlockDevice("/dev/sde"), m.ListDevices("/dev/sdg")
 		require.ErrorIs(t, m.ReplaceDisks(), lifecycle.Precondition)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), power.BMC{Host: m.BMC()}))
 		require.NoError(t, m.ReplaceDisks())
 
-		require.NotEqual(t, system.WWN, m.Device("/dev/sde").WWN)
+		require.NotEqual(t, system.WWN, m.BlockDevice("/dev/sde").WWN)
 		require.Empty(t, m.ProbeSignature("/dev/sde"))
 		require.Equal(t, osd, m.ListDevices("/dev/sdg"))
 		_, err := m.ReadFile("/root/.ssh/id_rsa")
@@ -53,7 +53,7 @@ func TestBrokenImageNeverComesUp(t *testing.T) {
 				require.NoError(t, power.SetBoot(t.Context(), w.Power(), bmc, power.Boot{Device: device}))
 				require.NoError(t, power.Cycle(t.Context(), w.Power(), bmc))
 				time.Sleep(time.Hour)
-				return m.Up()
+				return m.IsUp()
 			}
 			w.BreakBootImage("ncn-images/k8s/0.1.110")
 			require.True(t, boot(), "another image is broken")

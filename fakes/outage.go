@@ -31,7 +31,7 @@ func (c *Cluster) ReturnToService(names ...string) {
 // UnavailableNodes returns the nodes that are out of service, for [rollout.Rollout]. These are the nodes of [Cluster.TakeOutOfService], machines that do not answer, and Kubernetes nodes that are not ready or were cordoned outside a run.
 func (c *Cluster) UnavailableNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	var all []lifecycle.Outage
-	err := c.runCall(ctx, Call{Op: OutRead}, func(*Call) error {
+	err := c.runCallUnderLock(ctx, Call{Op: OutRead}, func(*Call) error {
 		for _, o := range c.outages {
 			all = append(all, o)
 		}

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Snapshot returns a description of a node's state in the cluster, without values that differ between equal runs, such as boot
+// DescribeNodeState returns a description of a node's state in the cluster, without values that differ between equal runs, such as boot
 // IDs and times. Tests use Snapshot to compare the result of an interrupted run with that of an uninterrupted one.
-func (c *Cluster) Snapshot(name string) string {
+func (c *Cluster) DescribeNodeState(name string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.clock.RunDueTimers()
@@ -38,8 +38,8 @@ func (c *Cluster) Snapshot(name string) string {
 	}
 	var keys []string
 	for key := range c.objects {
-		if hostOfKey(key) == name {
-			keys = append(keys, normalizeKey(key))
+		if hostOfBackupKey(key) == name {
+			keys = append(keys, stripRandomArchiveSuffix(key))
 		}
 	}
 	slices.Sort(keys)

@@ -58,7 +58,7 @@ type openWork struct {
 	readErr error // set if a job cannot be read: its claims are unknown, and its driver may still be running
 }
 
-func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
+func readOpenJobsAndRuns(ctx context.Context, j lifecycle.Journal) (openWork, error) {
 	var w openWork
 	heads, err := j.Find(ctx, lifecycle.Query{Open: true})
 	if err != nil {
@@ -82,8 +82,8 @@ func readOpenWork(ctx context.Context, j lifecycle.Journal) (openWork, error) {
 	return w, nil
 }
 
-// findEqualJob returns the ID of an open job that has the spec and is not canceled, or "".
-func (w openWork) findEqualJob(kind string, spec json.RawMessage) string {
+// findJobWithSameSpec returns the ID of an open job that has the spec and is not canceled, or "".
+func (w openWork) findJobWithSameSpec(kind string, spec json.RawMessage) string {
 	for _, s := range w.jobs {
 		if s.Job.Kind == kind && bytes.Equal(s.Job.Args, spec) && s.Hosts.Canceled == "" {
 			return s.Run
@@ -136,10 +136,10 @@ func toSet(names []string) map[string]bool {
 	return set
 }
 
-// checkAdmission applies the admission rule to the journal as it is now.
-func checkAdmission(ctx context.Context, c lifecycle.Config, d claimSet) error {
+// checkClaimConflicts applies the admission rule to the journal as it is now.
+func checkClaimConflicts(ctx context.Context, c lifecycle.Config, d claimSet) error {
 	return lifecycle.Wait(ctx, "the journal", time.Second, 10*time.Second, func(ctx context.Context) (bool, string, error) {
-		open, err := readOpenWork(ctx, c.Journal)
+		open, err := readOpenJobsAndRuns(ctx, c.Journal)
 		if err == nil {
 			err = open.checkConflicts(d, c.Now())
 		}

@@ -13,7 +13,7 @@ import (
 // A control is durable when its method returns, and takes effect within one polling interval of the
 // process that drives the job. An unknown job is NotFound, and a missing reason is Invalid.
 
-func (s *Service) newControl(id string) rollout.Control {
+func (s *Service) newRolloutControl(id string) rollout.Control {
 	c := s.runConfig()
 	return rollout.Control{Rollout: id, Journal: s.journal, Actor: c.Actor, Now: c.Now}
 }
@@ -22,36 +22,36 @@ func (s *Service) newControl(id string) rollout.Control {
 //
 // Errors: Precondition (the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Pause(ctx context.Context, id, reason string) error {
-	return lifecycle.WrapOp(s.newControl(id).Pause(ctx, reason), "job.Pause")
+	return lifecycle.WrapOp(s.newRolloutControl(id).Pause(ctx, reason), "job.Pause")
 }
 
 // Resume ends a pause.
 //
 // Errors: Precondition (the job has ended), NotFound.
 func (s *Service) Resume(ctx context.Context, id string) error {
-	return lifecycle.WrapOp(s.newControl(id).Resume(ctx, "resumed"), "job.Resume")
+	return lifecycle.WrapOp(s.newRolloutControl(id).Resume(ctx, "resumed"), "job.Resume")
 }
 
 // Hold keeps a job from starting one host, until [Service.Unhold] or [Service.Skip]. Other jobs may claim the host in the meantime.
 //
 // Errors: Precondition (the host has begun; the job has ended), Invalid (the reason is empty), NotFound.
 func (s *Service) Hold(ctx context.Context, id, host, reason string) error {
-	return lifecycle.WrapOp(s.newControl(id).Hold(ctx, host, reason), "job.Hold")
+	return lifecycle.WrapOp(s.newRolloutControl(id).Hold(ctx, host, reason), "job.Hold")
 }
 
 // Unhold lets a job start a held host.
 //
 // Errors: Conflict (another job or run has claimed the host), Precondition (the job has ended), NotFound.
 func (s *Service) Unhold(ctx context.Context, id, host string) error {
-	err := s.admitHosts(ctx, id, host)
+	err := s.checkHostsUnclaimed(ctx, id, host)
 	if err == nil {
-		err = s.newControl(id).Unhold(ctx, host, "released")
+		err = s.newRolloutControl(id).Unhold(ctx, host, "released")
 	}
 	return lifecycle.WrapOp(err, "job.Unhold")
 }
 
-// admitHosts applies the admission rule to hosts that a job is about to claim again.
-func (s *Service) admitHosts(ctx context.Context, id string, hosts ...string) error {
+// checkHostsUnclaimed applies the admission rule to hosts that a job is about to claim again.
+func (s *Service) checkHostsUnclaimed(ctx context.Context, id string, hosts ...string) error {
 	if len(hosts) == 0 {
 		return nil
 	}
@@ -61,14 +61,14 @@ func (s *Service) admitHosts(ctx context.Context, id string, hosts ...string) er
 	}
 	wanted := toSet(hosts)
 	claims := slices.DeleteFunc(job.Job.Claims, func(name string) bool { return !wanted[name] })
-	return checkAdmission(ctx, s.runConfig(), claimSet{id: id, claims: claims, start: job.Policy.NotBefore})
+	return checkClaimConflicts(ctx, s.runConfig(), claimSet{id: id, claims: claims, start: job.Policy.NotBefore})
 }
 
 // Skip removes a host from a job's work. The host must be waiting, be held, or have failed. A failed host stays as its run left it. If the job has ended, call [Service.Continue] for the remaining hosts.
 //
 // Errors: Precondition (the host is running or done; the job is done), Invalid (the reason is empty), NotFound.
 func (s *Service) Skip(ctx context.Context, id, host, reason string) error {
-	return lifecycle.WrapOp(s.newControl(id).Skip(ctx, host, reason), "job.Skip")
+	return lifecycle.WrapOp(s.newRolloutControl(id).Skip(ctx, host, reason), "job.Skip")
 }
 
 // Cancel ends a job or a single run. No further host starts. Running hosts stop at their next safe point, and their Finally steps run. If no process drives the job, the job ends at the next [Service.Drive] or [Service.Serve].
@@ -84,7 +84,7 @@ func (s *Service) cancelJob(ctx context.Context, id, reason string) error {
 	case err != nil:
 		return err
 	case !status.isSingleRun:
-		return s.newControl(id).Cancel(ctx, reason)
+		return s.newRolloutControl(id).Cancel(ctx, reason)
 	case status.State != lifecycle.StateOpen:
 		return lifecycle.Precondition.Errorf("run %s has ended %s", id, status.State)
 	}
@@ -96,7 +96,7 @@ func (s *Service) cancelJob(ctx context.Context, id, reason string) error {
 
 // Delete cancels a job, and hides the job once it has ended. Its records stay in the journal.
 func (s *Service) Delete(ctx context.Context, id, reason string) error {
-	err := s.newControl(id).Delete(ctx, reason)
+	err := s.newRolloutControl(id).Delete(ctx, reason)
 	if err == nil {
 		err = s.runCleanUpHooks(ctx)
 	}
@@ -140,7 +140,7 @@ func (s *Service) Update(ctx context.Context, id string, spec Spec) error {
 		case old.State == lifecycle.StateDone:
 			return nil, lifecycle.Precondition.Errorf("job %s is done; submit a new one", id)
 		}
-		r, err := s.resolveRequest(ctx, req)
+		r, err := s.buildRolloutForRequest(ctx, req)
 		if err != nil {
 			return nil, err
 		}
@@ -164,9 +164,9 @@ func (s *Service) reopenJob(ctx context.Context, id string, replace func(rollout
 		return err
 	}
 	defer unlock()
-	defer s.wakeServe()
+	defer s.wakeServeLoop()
 	return rollout.Reopen(ctx, old, r, func(reopened rollout.Status) error {
-		return checkAdmission(ctx, s.runConfig(), remainingClaims(reopened))
+		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(reopened))
 	}, s.runOptions()...)
 }
 
@@ -174,10 +174,10 @@ func (s *Service) reopenJob(ctx context.Context, id string, replace func(rollout
 //
 // Errors: Precondition (the job is done; a single run has ended), Conflict, NotFound.
 func (s *Service) Continue(ctx context.Context, id string) error {
-	return lifecycle.WrapOp(s.continueJob(ctx, id), "job.Continue")
+	return lifecycle.WrapOp(s.unblockJob(ctx, id), "job.Continue")
 }
 
-func (s *Service) continueJob(ctx context.Context, id string) error {
+func (s *Service) unblockJob(ctx context.Context, id string) error {
 	status, err := s.getStatus(ctx, id)
 	if err != nil {
 		return err
@@ -191,13 +191,13 @@ func (s *Service) continueJob(ctx context.Context, id string) error {
 			held = append(held, h.Name)
 		}
 	}
-	err = s.admitHosts(ctx, id, held...) // before anything is written
+	err = s.checkHostsUnclaimed(ctx, id, held...) // before anything is written
 	if err == nil && status.State != lifecycle.StateOpen {
 		err = s.Retry(ctx, id)
 	}
 	for _, host := range held {
 		if err == nil {
-			err = s.newControl(id).Unhold(ctx, host, "released")
+			err = s.newRolloutControl(id).Unhold(ctx, host, "released")
 		}
 	}
 	if err == nil && status.Paused != "" {

@@ -50,7 +50,7 @@ func (s *Service) driveSingleRun(ctx context.Context, id string) error {
 	if err != nil {
 		return err
 	}
-	if parent, ok := lifecycle.JobOfRun(id, run.Target); ok && s.isJobID(ctx, parent) {
+	if parent, ok := lifecycle.JobOfRun(id, run.Target); ok && s.jobExists(ctx, parent) {
 		return lifecycle.Invalid.Errorf("run %s belongs to job %s; continue that job", id, parent)
 	}
 	name, _, _ := strings.Cut(run.Kind, ".")
@@ -64,7 +64,7 @@ func (s *Service) driveSingleRun(ctx context.Context, id string) error {
 func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 	r, err := s.restoreRollout(j)
 	if err != nil && j.Hosts.Canceled != "" {
-		r, err = s.rolloutToCancel(ctx, j, err)
+		r, err = s.newCancelOnlyRollout(ctx, j, err)
 	}
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (s *Service) driveJob(ctx context.Context, j rollout.Status) error {
 		if err != nil {
 			return err
 		}
-		return checkAdmission(ctx, s.runConfig(), remainingClaims(now))
+		return checkClaimConflicts(ctx, s.runConfig(), remainingClaims(now))
 	}
 	opts := s.runOptions()
 	if s.runConfig().Actor == "" { // a server acts on behalf of the submitter
@@ -100,8 +100,8 @@ func (s *Service) restoreRollout(j rollout.Status) (*rollout.Rollout, error) {
 	return kind.build(j.Run, j.Job)
 }
 
-// rolloutToCancel returns a rollout that can only end a canceled job. It stands in for the job's own rollout, which failed to build with cause. An open run of a host is an error, because that run needs its steps.
-func (s *Service) rolloutToCancel(ctx context.Context, j rollout.Status, cause error) (*rollout.Rollout, error) {
+// newCancelOnlyRollout returns a rollout that can only end a canceled job. It stands in for the job's own rollout, which failed to build with cause. An open run of a host is an error, because that run needs its steps.
+func (s *Service) newCancelOnlyRollout(ctx context.Context, j rollout.Status, cause error) (*rollout.Rollout, error) {
 	var unfinished []string
 	for _, h := range statusFromRollout(j).Hosts {
 		if h.State != HostRunning {

@@ -45,14 +45,14 @@ func (s *Service) List(ctx context.Context, f Filter) ([]Status, error) {
 			return nil, lifecycle.WrapOp(err, "job.List")
 		}
 	}
-	if err := s.setDrivers(ctx, l.jobs); err != nil {
+	if err := s.fillDriverNames(ctx, l.jobs); err != nil {
 		return nil, lifecycle.WrapOp(err, "job.List")
 	}
 	return l.jobs, lifecycle.WrapOp(l.readErr, "job.List")
 }
 
-// setDrivers sets the Driver of open jobs.
-func (s *Service) setDrivers(ctx context.Context, jobs []Status) error {
+// fillDriverNames sets the Driver of open jobs.
+func (s *Service) fillDriverNames(ctx context.Context, jobs []Status) error {
 	if !slices.ContainsFunc(jobs, func(j Status) bool { return j.State == lifecycle.StateOpen }) {
 		return nil
 	}
@@ -89,7 +89,7 @@ func (l *jobLister) addQueryResults(ctx context.Context, q lifecycle.Query) erro
 			if l.filter.Limit > 0 && len(l.jobs) >= l.filter.Limit {
 				return nil
 			}
-			if err := l.addRun(ctx, head); ctx.Err() != nil {
+			if err := l.addJobOfRun(ctx, head); ctx.Err() != nil {
 				return ctx.Err()
 			} else if !errors.Is(err, lifecycle.NotFound) { // else deleted or pruned
 				l.readErr = errors.Join(l.readErr, err)
@@ -102,9 +102,9 @@ func (l *jobLister) addQueryResults(ctx context.Context, q lifecycle.Query) erro
 	}
 }
 
-func (l *jobLister) addRun(ctx context.Context, head lifecycle.RunSummary) error {
+func (l *jobLister) addJobOfRun(ctx context.Context, head lifecycle.RunSummary) error {
 	id := head.Run
-	if parent, ok := lifecycle.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.isJobID(ctx, parent)) {
+	if parent, ok := lifecycle.JobOfRun(id, head.Target); ok && (l.seen[parent] || l.jobExists(ctx, parent)) {
 		id = parent
 	}
 	if l.seen[id] {
@@ -118,23 +118,23 @@ func (l *jobLister) addRun(ctx context.Context, head lifecycle.RunSummary) error
 	return err
 }
 
-func (s *Service) isJobID(ctx context.Context, id string) bool {
+func (s *Service) jobExists(ctx context.Context, id string) bool {
 	run, err := lifecycle.StatusOf(ctx, s.journal, id)
 	return err == nil && lifecycle.IsJob(run.Kind)
 }
 
 // Locate resolves a name that a user typed to a job. The name is the ID of a job or a single run, the ID of one host's run, or a host name. For a host, Locate prefers the job that is running on it, then an open job that includes it, then the last job that ran on it. The host result is empty if name is the ID of a job. An unknown name is [lifecycle.NotFound].
 func (s *Service) Locate(ctx context.Context, name string) (id, host string, err error) {
-	id, host, err = s.locateJob(ctx, name)
+	id, host, err = s.findJobByIDOrHost(ctx, name)
 	return id, host, lifecycle.WrapOp(err, "job.Locate")
 }
 
-func (s *Service) locateJob(ctx context.Context, name string) (id, host string, err error) {
+func (s *Service) findJobByIDOrHost(ctx context.Context, name string) (id, host string, err error) {
 	status, err := s.getStatus(ctx, name)
 	switch {
 	case err == nil && status.isSingleRun:
 		host = status.Hosts[0].Name
-		if parent, ok := lifecycle.JobOfRun(name, host); ok && s.isJobID(ctx, parent) {
+		if parent, ok := lifecycle.JobOfRun(name, host); ok && s.jobExists(ctx, parent) {
 			return parent, host, nil
 		}
 		return name, host, nil

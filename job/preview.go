@@ -22,15 +22,15 @@ func (s *Service) previewRollout(ctx context.Context, spec Spec) (*rollout.Rollo
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.resolveRequest(ctx, req)
+	r, err := s.buildRolloutForRequest(ctx, req)
 	if err == nil {
 		err = r.Check()
 	}
 	if err != nil {
 		return nil, err
 	}
-	open, err := readOpenWork(ctx, s.journal)
-	if err == nil && open.findEqualJob(r.Job.Kind, r.Job.Args) == "" {
+	open, err := readOpenJobsAndRuns(ctx, s.journal)
+	if err == nil && open.findJobWithSameSpec(r.Job.Kind, r.Job.Args) == "" {
 		err = open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now())
 	}
 	if err != nil {

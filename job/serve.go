@@ -23,7 +23,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	defer srv.running.Wait()
 	ticker := time.NewTicker(s.pollInterval())
 	defer ticker.Stop()
-	for !isClosed(c.Stop) {
+	for !isChannelClosed(c.Stop) {
 		if err := srv.startOpenJobs(ctx); err != nil && ctx.Err() == nil {
 			return lifecycle.WrapOp(err, "job.Serve")
 		}
@@ -38,7 +38,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	return nil
 }
 
-func isClosed(stop <-chan struct{}) bool {
+func isChannelClosed(stop <-chan struct{}) bool {
 	select {
 	case <-stop:
 		return true
@@ -72,7 +72,7 @@ func (s *jobServer) startOpenJobs(ctx context.Context) error {
 	for _, head := range heads {
 		if !s.driving[head.Run] {
 			s.driving[head.Run] = true
-			s.running.Go(func() { s.serveJob(ctx, head.Run) })
+			s.running.Go(func() { s.driveJobAndReportError(ctx, head.Run) })
 		}
 	}
 	isIdle := len(s.driving) == 0
@@ -96,13 +96,13 @@ func (s *jobServer) findJobsToDrive(ctx context.Context) ([]lifecycle.RunSummary
 	}
 	return slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool {
 		parent, _ := lifecycle.JobOfRun(h.Run, h.Target)
-		return !isJob[h.Run] && (isJob[parent] || !s.isCanceled(ctx, h.Run))
+		return !isJob[h.Run] && (isJob[parent] || !s.hasCancelRequest(ctx, h.Run))
 	}), err
 }
 
-// isCanceled reports whether a run was asked to cancel since its last retry. After an error of the
+// hasCancelRequest reports whether a run was asked to cancel since its last retry. After an error of the
 // journal, the next poll asks again.
-func (s *jobServer) isCanceled(ctx context.Context, run string) bool {
+func (s *jobServer) hasCancelRequest(ctx context.Context, run string) bool {
 	requests, _ := s.journal.Signals(ctx, run)
 	if len(requests) == 0 {
 		return false
@@ -116,7 +116,7 @@ func (s *jobServer) isCanceled(ctx context.Context, run string) bool {
 	return err == nil && slices.ContainsFunc(requests[min(old, len(requests)):], isCancel)
 }
 
-func (s *jobServer) serveJob(ctx context.Context, id string) {
+func (s *jobServer) driveJobAndReportError(ctx context.Context, id string) {
 	err := s.driveJobOrRun(ctx, id)
 	if ctx.Err() == nil && !isDrivenElsewhere(err, id) {
 		if lifecycle.StateOf(err) != "" { // the job's own events have reported its end

@@ -61,8 +61,8 @@ func (s *Service) pollInterval() time.Duration {
 	return rollout.DefaultPollInterval
 }
 
-// Accepts reports whether the service is configured for the spec's kind.
-func (s *Service) Accepts(spec Spec) bool {
+// SupportsKind reports whether the service is configured for the spec's kind.
+func (s *Service) SupportsKind(spec Spec) bool {
 	_, err := s.findKind(spec.JobKind())
 	return err == nil
 }
@@ -105,8 +105,8 @@ func newSubmitRequest(spec Spec, opts []Option) (r submitRequest, err error) {
 	return r, err
 }
 
-// resolveRequest returns the rollout of a new job.
-func (s *Service) resolveRequest(ctx context.Context, req submitRequest) (*rollout.Rollout, error) {
+// buildRolloutForRequest returns the rollout of a new job.
+func (s *Service) buildRolloutForRequest(ctx context.Context, req submitRequest) (*rollout.Rollout, error) {
 	kind, err := s.findKind(req.kind)
 	if err != nil {
 		return nil, err
@@ -160,10 +160,10 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, err
 			return "", err
 		}
 	}
-	r, err := s.resolveRequest(ctx, req)
+	r, err := s.buildRolloutForRequest(ctx, req)
 	if err != nil { // an equal job that is running may have caused the error
-		if open, unread := readOpenWork(ctx, s.journal); unread == nil && req.id == "" {
-			if twin := open.findEqualJob(req.kind, req.spec); twin != "" {
+		if open, unread := readOpenJobsAndRuns(ctx, s.journal); unread == nil && req.id == "" {
+			if twin := open.findJobWithSameSpec(req.kind, req.spec); twin != "" {
 				return twin, nil
 			}
 		}
@@ -178,17 +178,17 @@ func (s *Service) submitJob(ctx context.Context, req submitRequest) (string, err
 	if err := s.checkSameJournal(ctx, kind); err != nil {
 		return "", err
 	}
-	open, err := readOpenWork(ctx, s.journal)
+	open, err := readOpenJobsAndRuns(ctx, s.journal)
 	if err != nil {
 		return "", err
 	}
-	if twin := open.findEqualJob(r.Job.Kind, r.Job.Args); twin != "" && (req.id == "" || req.id == twin) {
+	if twin := open.findJobWithSameSpec(r.Job.Kind, r.Job.Args); twin != "" && (req.id == "" || req.id == twin) {
 		return twin, nil
 	}
 	if err := open.checkConflicts(claimsOfNewJob(r), s.runConfig().Now()); err != nil {
 		return "", err
 	}
-	defer s.wakeServe()
+	defer s.wakeServeLoop()
 	// A client that hangs up must not leave half a job.
 	err = r.Create(context.WithoutCancel(ctx), s.runOptions()...)
 	if err != nil && lifecycle.StateOf(err) != lifecycle.StateOpen {
@@ -202,7 +202,7 @@ func (s *Service) hasEqualSpec(ctx context.Context, j rollout.Job, req submitReq
 	if j.Kind != req.kind || bytes.Equal(j.Args, req.spec) {
 		return j.Kind == req.kind
 	}
-	r, err := s.resolveRequest(ctx, req) // the job has the normalized spec
+	r, err := s.buildRolloutForRequest(ctx, req) // the job has the normalized spec
 	return err == nil && bytes.Equal(j.Args, r.Job.Args)
 }
 
@@ -238,7 +238,7 @@ func (s *Service) sleepPollInterval(ctx context.Context) error {
 	}
 }
 
-func (s *Service) wakeServe() {
+func (s *Service) wakeServeLoop() {
 	select {
 	case s.wake <- struct{}{}:
 	default:

@@ -19,10 +19,10 @@ func RunPlan(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) e
 	}
 	config, wanted := lifecycle.NewConfig(opts...), claimSet{id: p.ID, claims: []string{p.Target}}
 	// Without this early check, the record of a run that is about to be refused could halt the competing job.
-	if err := checkAdmission(ctx, config, wanted); err != nil {
+	if err := checkClaimConflicts(ctx, config, wanted); err != nil {
 		return lifecycle.Wrap(&lifecycle.StateError{State: lifecycle.StateRefused, Err: err}, "job.RunPlan", p.Target)
 	}
-	return lifecycle.Run(ctx, withAdmission(p, config, wanted), opts...)
+	return lifecycle.Run(ctx, planWithConflictCheck(p, config, wanted), opts...)
 }
 
 // ResumePlan is [lifecycle.Resume] for a run of [RunPlan]. A run that has changed nothing yet must
@@ -40,20 +40,20 @@ func ResumePlan(ctx context.Context, id string, planner lifecycle.Planner, opts 
 		p, err := planner(ctx, kind, args, facts)
 		isIntent := func(r lifecycle.Record) bool { return r.Type == lifecycle.RecordIntent }
 		if first := records[0].Plan; err == nil && p != nil && !first.ReadOnly && !slices.ContainsFunc(records, isIntent) {
-			p = withAdmission(p, config, claimSet{id: id, claims: []string{first.Target}})
+			p = planWithConflictCheck(p, config, claimSet{id: id, claims: []string{first.Target}})
 		}
 		return p, err
 	}, opts...)
 }
 
-// withAdmission returns a copy of p that checks for conflicts before its first step, when its own record is durable.
-func withAdmission(p *lifecycle.Plan, config lifecycle.Config, wanted claimSet) *lifecycle.Plan {
+// planWithConflictCheck returns a copy of p that checks for conflicts before its first step, when its own record is durable.
+func planWithConflictCheck(p *lifecycle.Plan, config lifecycle.Config, wanted claimSet) *lifecycle.Plan {
 	guarded, isAdmitted := *p, false
 	guarded.Steps = slices.Clone(p.Steps)
 	for i, step := range p.Steps { // earlier steps may be skipped as already done
 		guarded.Steps[i].Precondition = func(ctx context.Context) error {
 			if !isAdmitted {
-				if err := checkAdmission(ctx, config, wanted); err != nil {
+				if err := checkClaimConflicts(ctx, config, wanted); err != nil {
 					return err
 				}
 				isAdmitted = true

@@ -194,7 +194,7 @@ func (s *Service) describeJob(ctx context.Context, id string) (Status, error) {
 		if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused at planning has no run
 			return status, lifecycle.WrapHost(err, h.Name)
 		}
-		status.Hosts[i].setSteps(run.Steps)
+		status.Hosts[i].setStepsAndFailedStep(run.Steps)
 		if err != nil && h.State == HostRunning {
 			status.Hosts[i].Message = "is being planned, or waits until another run leaves the host"
 		}
@@ -221,12 +221,12 @@ func (s *Service) addDriverAndWaitReason(ctx context.Context, status Status) (St
 		status.Driver = heads[i].Owner
 	}
 	if err == nil && !status.isSingleRun {
-		err = s.setWaitReason(ctx, &status)
+		err = s.fillWaitReasonAndHandover(ctx, &status)
 	}
 	return status, err
 }
 
-func (h *HostStatus) setSteps(steps []lifecycle.StepStatus) {
+func (h *HostStatus) setStepsAndFailedStep(steps []lifecycle.StepStatus) {
 	h.Steps = steps
 	i := slices.IndexFunc(steps, func(s lifecycle.StepStatus) bool { return s.Outcome == lifecycle.OutcomeFailed })
 	if i < 0 {
@@ -237,8 +237,8 @@ func (h *HostStatus) setSteps(steps []lifecycle.StepStatus) {
 	}
 }
 
-// setWaitReason sets WaitReason and NeedsHandover.
-func (s *Service) setWaitReason(ctx context.Context, status *Status) error {
+// fillWaitReasonAndHandover sets WaitReason and NeedsHandover.
+func (s *Service) fillWaitReasonAndHandover(ctx context.Context, status *Status) error {
 	j, err := rollout.Load(ctx, s.journal, status.ID)
 	if err != nil || j.State != lifecycle.StateOpen {
 		return err
@@ -273,7 +273,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	var seen int64
 	for {
 		status, err := s.getStatus(ctx, id)
-		if err == nil && !isUnchanged(last, status) {
+		if err == nil && !isSameJobStatus(last, status) {
 			if last, err = status, f(status); err != nil || status.State != lifecycle.StateOpen {
 				return lifecycle.WrapOp(err, "job.Watch")
 			}
@@ -290,7 +290,7 @@ func (s *Service) Watch(ctx context.Context, id string, f func(Status) error) er
 	}
 }
 
-func isUnchanged(a, b Status) bool {
+func isSameJobStatus(a, b Status) bool {
 	isSameHost := func(x, y HostStatus) bool { return x.State == y.State }
 	return a.State == b.State && a.Updated.Equal(b.Updated) && a.Paused == b.Paused && a.Canceled == b.Canceled &&
 		slices.EqualFunc(a.Hosts, b.Hosts, isSameHost)

@@ -97,11 +97,11 @@ type driverInfo struct {
 // Acquire implements [lifecycle.Journal]. The epoch is durable when Acquire returns.
 func (j *Dir) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	lease, err := j.acquireLease(ctx, target, run, owner)
-	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetHost(target))
+	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetNameIfValid(target))
 }
 
 func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ lifecycle.Lease, err error) {
-	if err := cmp.Or(j.checkPath(), contract.CheckAcquire(ctx, target, run, owner)); err != nil {
+	if err := cmp.Or(j.checkPathIsSet(), contract.ValidateAcquireArgs(ctx, target, run, owner)); err != nil {
 		return lifecycle.Lease{}, err
 	}
 	if err := j.prepareDirs(target); err != nil {
@@ -131,10 +131,10 @@ func (j *Dir) acquireLease(ctx context.Context, target, run, owner string) (_ li
 	if err := j.CheckNotMoved(); err != nil { // with the lock held: Move sees the lock, or this call sees the mark
 		return lifecycle.Lease{}, err
 	}
-	if err := j.checkLastRun(l, last); err != nil {
+	if err := j.checkLastRunFinished(l, last); err != nil {
 		return lifecycle.Lease{}, err
 	}
-	if err := j.openRun(l, last); err != nil {
+	if err := j.openAndRepairRunFile(l, last); err != nil {
 		return lifecycle.Lease{}, err
 	}
 	if err := j.incrementEpoch(l, last); err != nil {
@@ -154,15 +154,15 @@ func (j *Dir) prepareDirs(target string) error {
 	j.mu.Lock()
 	home := j.rootDir
 	j.mu.Unlock()
-	if home != nil && !home.IsAtPath() {
-		return j.errReplaced(j.path)
+	if home != nil && !home.IsStillAtPath() {
+		return j.errDirReplaced(j.path)
 	}
 	if err := j.makeDirs("runs", filepath.Join("targets", target)); err != nil || home != nil {
 		return err
 	}
 	home, err := j.fs.Open(j.path, os.O_RDONLY)
 	if err != nil {
-		return j.ioError("nothing was started", err)
+		return j.wrapIOError("nothing was started", err)
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -173,7 +173,7 @@ func (j *Dir) prepareDirs(target string) error {
 	return home.Close()
 }
 
-func (j *Dir) errReplaced(name string) error {
+func (j *Dir) errDirReplaced(name string) error {
 	return lifecycle.Precondition.Errorf("nothing was written: %s was removed or replaced while this program was using it: put the "+
 		"directory %s back and resume, or look at the node yourself and start this program again", name, j.path)
 }
@@ -183,17 +183,17 @@ const acquireTimeout = time.Second
 
 // lockAcquireGate waits until no other process is acquiring the target, and locks the file "door". Only the process that has this gate tries the target's lock. So if the target's lock is taken, its holder is the driver named in the driver file, and not another attempt that is about to be refused.
 func (j *Dir) lockAcquireGate(ctx context.Context, target string) (file, error) {
-	name := j.targetFile(target, "door")
-	door, err := j.waitForLock(ctx, name, os.O_RDWR, acquireTimeout)
+	name := j.targetFilePath(target, "door")
+	door, err := j.openAndLockFile(ctx, name, os.O_RDWR, acquireTimeout)
 	if errors.Is(err, errFileLocked) {
 		return nil, lifecycle.Unavailable.Errorf("nothing was started: other processes have been trying to lock the target for %v: try "+
 			"again, and if that does not help, find them with fuser %s", acquireTimeout, name)
 	}
-	return door, j.ioError("nothing was started", err)
+	return door, j.wrapIOError("nothing was started", err)
 }
 
-// waitForLock is OpenLocked that waits up to timeout for the lock.
-func (j *Dir) waitForLock(ctx context.Context, name string, flag int, timeout time.Duration) (file, error) {
+// openAndLockFile is OpenLocked that waits up to timeout for the lock.
+func (j *Dir) openAndLockFile(ctx context.Context, name string, flag int, timeout time.Duration) (file, error) {
 	deadline := time.Now().Add(timeout)
 	for {
 		file, err := j.fs.OpenLocked(name, flag)
@@ -210,50 +210,50 @@ func (j *Dir) waitForLock(ctx context.Context, name string, flag int, timeout ti
 
 // lockTarget takes the target's lock, or returns an error that names the holder.
 func (j *Dir) lockTarget(l *dirLease, last driverInfo) error {
-	file, err := j.fs.OpenLocked(j.targetFile(l.Target, "lock"), os.O_RDWR)
+	file, err := j.fs.OpenLocked(j.targetFilePath(l.Target, "lock"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
-		return contract.DrivenError(l.Target, last.Run, last.Owner)
+		return contract.LockedByOwnerError(l.Target, last.Run, last.Owner)
 	}
 	if err != nil {
-		return j.ioError("nothing was started", err)
+		return j.wrapIOError("nothing was started", err)
 	}
 	l.lock = file
 	return nil
 }
 
-// checkLastRun refuses a target whose last run is unfinished, because that run may have left the target half changed.
-func (j *Dir) checkLastRun(l *dirLease, last driverInfo) error {
+// checkLastRunFinished refuses a target whose last run is unfinished, because that run may have left the target half changed.
+func (j *Dir) checkLastRunFinished(l *dirLease, last driverInfo) error {
 	if last.Run == "" || last.Run == l.Run {
 		return nil
 	}
-	recs, _, err := j.readRun(last.Run)
+	recs, _, err := j.readRunFile(last.Run)
 	if err != nil {
 		return err
 	}
 	if !contract.IsFinished(recs) {
-		return contract.UnfinishedError(l.Target, last.Run, cmp.Or(last.Owner, recs[len(recs)-1].Actor))
+		return contract.UnfinishedRunError(l.Target, last.Run, cmp.Or(last.Owner, recs[len(recs)-1].Actor))
 	}
 	return nil
 }
 
-// openRun opens the run's file for appending, removes a torn last line, and syncs the rest to disk.
-func (j *Dir) openRun(l *dirLease, last driverInfo) error {
-	name := j.runFile(l.Run)
+// openAndRepairRunFile opens the run's file for appending, removes a torn last line, and syncs the rest to disk.
+func (j *Dir) openAndRepairRunFile(l *dirLease, last driverInfo) error {
+	name := j.runFilePath(l.Run)
 	file, err := j.fs.OpenLocked(name, os.O_RDWR|os.O_APPEND)
 	if errors.Is(err, errFileLocked) { // held for another target, or somebody removed the target's lock file
 		owner := "another process"
 		if last.Run == l.Run {
 			owner = last.Owner
 		}
-		return contract.DrivenError("run "+l.Run, l.Run, owner)
+		return contract.LockedByOwnerError("run "+l.Run, l.Run, owner)
 	}
 	if err != nil {
-		return j.ioError("nothing was started", err)
+		return j.wrapIOError("nothing was started", err)
 	}
 	l.file = file
 	data, err := io.ReadAll(file)
 	if err != nil {
-		return j.ioError("nothing was started", err)
+		return j.wrapIOError("nothing was started", err)
 	}
 	recs, size, err := parseRecords(name, l.Run, data)
 	if err != nil {
@@ -261,32 +261,32 @@ func (j *Dir) openRun(l *dirLease, last driverInfo) error {
 	}
 	if len(recs) > 0 {
 		if plan := recs[0].Plan; plan != nil && plan.LeaseTarget() != l.Target {
-			return contract.OtherTargetError(l.Run, plan.LeaseTarget(), l.Target)
+			return contract.TargetMismatchError(l.Run, plan.LeaseTarget(), l.Target)
 		}
 		l.Epoch = recs[len(recs)-1].Epoch
 	}
 	if size < int64(len(data)) {
 		if err := file.Truncate(size); err != nil {
-			return j.ioError("nothing was started", err)
+			return j.wrapIOError("nothing was started", err)
 		}
 	}
 	l.size, l.rev = size, int64(len(recs))
-	return j.ioError("nothing was started", cmp.Or(file.Sync(), j.syncDir(filepath.Dir(name))))
+	return j.wrapIOError("nothing was started", cmp.Or(file.Sync(), j.syncDir(filepath.Dir(name))))
 }
 
 // incrementEpoch gives the lease the target's next epoch, durably.
 func (j *Dir) incrementEpoch(l *dirLease, last driverInfo) error {
 	l.Epoch = max(l.Epoch, last.Epoch) + 1
-	err := j.replaceFile(j.targetFile(l.Target, "driver"), driverInfo{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
+	err := j.writeJSONAtomically(j.targetFilePath(l.Target, "driver"), driverInfo{l.Target, l.Run, l.Owner, l.Epoch, time.Now().UTC()})
 	if err == nil && last.Run == "" { // the process that made the target's directory may have died before syncing it
 		err = j.syncDir(filepath.Join(j.path, "targets"))
 	}
-	return j.ioError("nothing was started", err)
+	return j.wrapIOError("nothing was started", err)
 }
 
-// replaceFile makes v the JSON of a file, durably. A new file is renamed over the old one, so that a
+// writeJSONAtomically makes v the JSON of a file, durably. A new file is renamed over the old one, so that a
 // crash never leaves half a file.
-func (j *Dir) replaceFile(name string, v any) error {
+func (j *Dir) writeJSONAtomically(name string, v any) error {
 	err := j.writeJSON(name+".tmp", v)
 	if err == nil {
 		err = j.fs.Rename(name+".tmp", name)
@@ -315,13 +315,13 @@ func (j *Dir) writeJSON(name string, v any) error {
 
 // readLastDriver returns the last driver of target, or the zero driverInfo when there was none.
 func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
-	name := j.targetFile(target, "driver")
+	name := j.targetFilePath(target, "driver")
 	data, err := j.readFile(name)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return driverInfo{}, nil
 	case err != nil:
-		return driverInfo{}, j.ioError("nothing was written", err)
+		return driverInfo{}, j.wrapIOError("nothing was written", err)
 	}
 	if err := json.Unmarshal(data, &who); err != nil {
 		return driverInfo{}, lifecycle.Internal.Errorf("%s: %w", name, newCorruptionError("the JSON is malformed: %v", err))
@@ -334,23 +334,23 @@ func (j *Dir) readLastDriver(target string) (who driverInfo, err error) {
 
 // Append implements [lifecycle.Journal]. If the disk is full, Append removes the partial record, and the error is [lifecycle.Unavailable]. If the removal or fsync fails, the error is [lifecycle.Unknown], and every later Append of this lease fails: release the lease, and resume the run.
 func (j *Dir) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetNameIfValid(lease.Target))
 }
 
 func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return j.withLease(ctx, lease, func(l *dirLease) error {
+	return j.withValidLease(ctx, lease, func(l *dirLease) error {
 		rec, line, err := encodeRecord(lease, l.rev+1, rec)
 		if err != nil {
 			return err
 		}
-		if err := j.indexRecord(l, rec); err != nil {
-			return j.ioError(fmt.Sprintf("the %s record was not written", rec.Type), err)
+		if err := j.updateIndexForRecord(l, rec); err != nil {
+			return j.wrapIOError(fmt.Sprintf("the %s record was not written", rec.Type), err)
 		}
 		if err := j.writeRecordLine(l, rec, line); err != nil {
 			return err
 		}
 		if !l.listedOpen {
-			_ = j.fs.Remove(j.openIndexPath(l.Run)) // readers skip a stale entry
+			_ = j.fs.Remove(j.openRunMarkerPath(l.Run)) // readers skip a stale entry
 		}
 		return nil
 	})
@@ -358,13 +358,13 @@ func (j *Dir) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifec
 
 // CheckLease implements [lifecycle.Journal].
 func (j *Dir) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
-	err := j.withLease(ctx, lease, func(*dirLease) error { return nil })
-	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetHost(lease.Target))
+	err := j.withValidLease(ctx, lease, func(*dirLease) error { return nil })
+	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetNameIfValid(lease.Target))
 }
 
-// withLease calls f if the lease is valid. The lease cannot be released during the call.
-func (j *Dir) withLease(ctx context.Context, lease lifecycle.Lease, f func(*dirLease) error) error {
-	if err := cmp.Or(j.checkPath(), ctx.Err()); err != nil {
+// withValidLease calls f if the lease is valid. The lease cannot be released during the call.
+func (j *Dir) withValidLease(ctx context.Context, lease lifecycle.Lease, f func(*dirLease) error) error {
+	if err := cmp.Or(j.checkPathIsSet(), ctx.Err()); err != nil {
 		return err
 	}
 	l := j.findHeldLease(lease)
@@ -380,17 +380,17 @@ func (j *Dir) withLease(ctx context.Context, lease lifecycle.Lease, f func(*dirL
 		return lifecycle.Unavailable.Errorf("nothing was written, because an earlier record of run %s may be incomplete (%v): "+
 			"check the file system of %s and resume the run", lease.Run, l.broken, j.path)
 	}
-	if !l.file.IsAtPath() {
-		return j.errReplaced(j.runFile(lease.Run))
+	if !l.file.IsStillAtPath() {
+		return j.errDirReplaced(j.runFilePath(lease.Run))
 	}
-	if err := j.checkEpoch(lease); err != nil {
+	if err := j.checkLeaseNotSuperseded(lease); err != nil {
 		return err
 	}
 	return f(l)
 }
 
-// checkEpoch reads the driver file again, and so detects another driver even if somebody has removed the lock files.
-func (j *Dir) checkEpoch(lease lifecycle.Lease) error {
+// checkLeaseNotSuperseded reads the driver file again, and so detects another driver even if somebody has removed the lock files.
+func (j *Dir) checkLeaseNotSuperseded(lease lifecycle.Lease) error {
 	who, err := j.readLastDriver(lease.Target)
 	if err != nil {
 		return err
@@ -403,7 +403,7 @@ func (j *Dir) checkEpoch(lease lifecycle.Lease) error {
 
 func (j *Dir) writeRecordLine(l *dirLease, rec lifecycle.Record, line []byte) error {
 	if err := writeAll(l.file, line); err != nil {
-		return j.undoWrite(l, rec, err)
+		return j.truncatePartialRecord(l, rec, err)
 	}
 	if err := l.syncFile(); err != nil {
 		// After a failed fsync the kernel's copy of the file may differ from the disk, and a second fsync would not report that.
@@ -419,8 +419,8 @@ func (l *dirLease) syncFile() error {
 	return l.file.Sync()
 }
 
-// undoWrite removes the partial record that a failed write left.
-func (j *Dir) undoWrite(l *dirLease, rec lifecycle.Record, cause error) error {
+// truncatePartialRecord removes the partial record that a failed write left.
+func (j *Dir) truncatePartialRecord(l *dirLease, rec lifecycle.Record, cause error) error {
 	err := l.file.Truncate(l.size)
 	if err == nil {
 		err = l.file.Sync()
@@ -432,13 +432,13 @@ func (j *Dir) undoWrite(l *dirLease, rec lifecycle.Record, cause error) error {
 	if rec.Type == lifecycle.RecordIntent {
 		what = "the step was not started"
 	}
-	return j.ioError(what, cause)
+	return j.wrapIOError(what, cause)
 }
 
 func (j *Dir) markLeaseBroken(l *dirLease, rec lifecycle.Record, cause error) error {
 	l.broken = cause
 	return lifecycle.Unknown.Errorf("the %s record may or may not be in %s: check the file system and resume the run, "+
-		"which checks the node: %w", rec.Type, j.runFile(l.Run), cause)
+		"which checks the node: %w", rec.Type, j.runFilePath(l.Run), cause)
 }
 
 // Release releases the target, also when ctx is canceled, so that a program that is being stopped can release its targets.
@@ -451,7 +451,7 @@ func (j *Dir) Release(_ context.Context, lease lifecycle.Lease) error {
 	}
 	delete(j.held, lease.Run)
 	j.mu.Unlock()
-	return lifecycle.Wrap(j.ioError("the lock ends with this process", l.close()), "journal.Release", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(j.wrapIOError("the lock ends with this process", l.close()), "journal.Release", contract.TargetNameIfValid(lease.Target))
 }
 
 // close closes the lease's files, and the target's lock last.
@@ -486,32 +486,32 @@ func (j *Dir) Records(ctx context.Context, run string) ([]lifecycle.Record, erro
 }
 
 func (j *Dir) readRecords(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	if err := cmp.Or(j.checkPath(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
+	if err := cmp.Or(j.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}
-	recs, _, err := j.readRun(run)
+	recs, _, err := j.readRunFile(run)
 	if err == nil && len(recs) == 0 {
-		err = contract.NoRunError(run)
+		err = contract.RunNotFoundError(run)
 	}
 	return recs, err
 }
 
-// readRun returns the records of a run. A run that never began has none. For a corrupt run, the intact records come with the error.
-func (j *Dir) readRun(run string) ([]lifecycle.Record, int64, error) {
-	data, err := j.readFile(j.runFile(run))
+// readRunFile returns the records of a run. A run that never began has none. For a corrupt run, the intact records come with the error.
+func (j *Dir) readRunFile(run string) ([]lifecycle.Record, int64, error) {
+	data, err := j.readFile(j.runFilePath(run))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, 0, nil
 	}
 	if err != nil {
-		return nil, 0, j.ioError("the records cannot be read", err)
+		return nil, 0, j.wrapIOError("the records cannot be read", err)
 	}
-	return parseRecords(j.runFile(run), run, data)
+	return parseRecords(j.runFilePath(run), run, data)
 }
 
 func (j *Dir) listRunIDs() ([]string, error) {
 	names, err := j.fs.ReadDir(filepath.Join(j.path, "runs"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, j.ioError("the runs cannot be read", err)
+		return nil, j.wrapIOError("the runs cannot be read", err)
 	}
 	var runs []string
 	for _, name := range names {
@@ -522,20 +522,20 @@ func (j *Dir) listRunIDs() ([]string, error) {
 	return runs, nil
 }
 
-func (j *Dir) checkPath() error {
+func (j *Dir) checkPathIsSet() error {
 	if j == nil || j.path == "" || j.fs == nil {
 		return lifecycle.Invalid.Errorf("the path of the journal's directory is empty: give NewDir a path")
 	}
 	return nil
 }
 
-func (j *Dir) runFile(run string) string { return filepath.Join(j.path, "runs", run+".jsonl") }
+func (j *Dir) runFilePath(run string) string { return filepath.Join(j.path, "runs", run+".jsonl") }
 
-func (j *Dir) targetFile(target, name string) string {
+func (j *Dir) targetFilePath(target, name string) string {
 	return filepath.Join(j.path, "targets", target, name)
 }
 
-func (j *Dir) requestFile(run string) string {
+func (j *Dir) requestFilePath(run string) string {
 	return filepath.Join(j.path, "requests", run+".jsonl")
 }
 
@@ -543,11 +543,11 @@ func (j *Dir) requestFile(run string) string {
 func (j *Dir) makeDirs(names ...string) error {
 	for _, name := range names {
 		if err := j.mkdirAll(filepath.Join(j.path, name)); err != nil {
-			return j.ioError("nothing was written", err)
+			return j.wrapIOError("nothing was written", err)
 		}
 	}
 	// Sync existing directories too: the process that made them may have died before it did.
-	return j.ioError("nothing was written", j.syncDir(j.path))
+	return j.wrapIOError("nothing was written", j.syncDir(j.path))
 }
 
 func (j *Dir) mkdirAll(name string) error {
@@ -593,9 +593,9 @@ func writeAll(w io.Writer, data []byte) error {
 	return err
 }
 
-// ioError adds the outcome, a kind and the next thing to do to an error of the file system. Errors that have a kind, and nil, are
+// wrapIOError adds the outcome, a kind and the next thing to do to an error of the file system. Errors that have a kind, and nil, are
 // returned unchanged.
-func (j *Dir) ioError(outcome string, err error) error {
+func (j *Dir) wrapIOError(outcome string, err error) error {
 	var known *lifecycle.Error
 	switch {
 	case err == nil:

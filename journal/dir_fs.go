@@ -23,8 +23,8 @@ type fileSystem interface {
 
 type file interface {
 	io.ReadWriteCloser
-	// IsAtPath reports whether the file's name still refers to this file.
-	IsAtPath() bool
+	// IsStillAtPath reports whether the file's name still refers to this file.
+	IsStillAtPath() bool
 	Truncate(size int64) error
 	Sync() error
 }
@@ -51,7 +51,7 @@ func (osFS) OpenLocked(name string, flag int) (file, error) {
 			_ = f.Close()
 			return nil, err
 		}
-		if file := (lockedFile{osFile{f}}); file.IsAtPath() {
+		if file := (lockedFile{osFile{f}}); file.IsStillAtPath() {
 			return file, nil
 		}
 		_ = f.Close() // the file was removed meanwhile, so its lock excludes nobody
@@ -76,7 +76,7 @@ func (osFS) ReadDir(name string) ([]string, error) {
 
 type osFile struct{ *os.File }
 
-func (f osFile) IsAtPath() bool {
+func (f osFile) IsStillAtPath() bool {
 	opened, err := f.Stat()
 	if err != nil {
 		return false

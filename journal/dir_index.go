@@ -31,8 +31,8 @@ func (j *Dir) indexPath(names ...string) string {
 // were indexed, and those whose kind or target cannot be the name of a directory.
 const unknownKey = "%"
 
-// indexKey returns the directory name for a kind or target.
-func indexKey(name string) string {
+// indexDirName returns the directory name for a kind or target.
+func indexDirName(name string) string {
 	key := url.PathEscape(name)
 	if strings.Trim(key, ".") == "" || len(key) > 255 {
 		return unknownKey
@@ -40,33 +40,33 @@ func indexKey(name string) string {
 	return key
 }
 
-func kindEntryName(h lifecycle.RunSummary) string {
+func kindIndexFileName(h lifecycle.RunSummary) string {
 	return h.Began.UTC().Format(entryTimeLayout) + h.Run
 }
 
-func runOfKindEntry(entry string) string { return entry[min(len(entry), len(entryTimeLayout)):] }
+func runIDFromIndexFile(entry string) string { return entry[min(len(entry), len(entryTimeLayout)):] }
 
-// isKindEntryOf distinguishes a run's entry from a stale entry of an earlier run with the same ID. Without a readable first record, only the ID is compared.
-func isKindEntryOf(entry string, h lifecycle.RunSummary) bool {
-	return runOfKindEntry(entry) == h.Run && (h.Rev == 0 || entry == kindEntryName(h))
+// isIndexFileOfRun distinguishes a run's entry from a stale entry of an earlier run with the same ID. Without a readable first record, only the ID is compared.
+func isIndexFileOfRun(entry string, h lifecycle.RunSummary) bool {
+	return runIDFromIndexFile(entry) == h.Run && (h.Rev == 0 || entry == kindIndexFileName(h))
 }
 
-func (j *Dir) openIndexPath(run string) string { return j.indexPath("open", run) }
+func (j *Dir) openRunMarkerPath(run string) string { return j.indexPath("open", run) }
 
-// indexEntries returns the files that list the run.
-func (j *Dir) indexEntries(h lifecycle.RunSummary) []string {
+// indexPathsOfRun returns the files that list the run.
+func (j *Dir) indexPathsOfRun(h lifecycle.RunSummary) []string {
 	entries := []string{
-		j.indexPath("kinds", indexKey(h.Kind), kindEntryName(h)),
-		j.indexPath("targets", indexKey(h.Target), h.Run),
+		j.indexPath("kinds", indexDirName(h.Kind), kindIndexFileName(h)),
+		j.indexPath("targets", indexDirName(h.Target), h.Run),
 	}
 	if h.State == lifecycle.StateOpen {
-		entries = append(entries, j.openIndexPath(h.Run))
+		entries = append(entries, j.openRunMarkerPath(h.Run))
 	}
 	return entries
 }
 
-// createEntries creates empty files below the index directory, durably.
-func (j *Dir) createEntries(names []string) error {
+// createIndexFiles creates empty files below the index directory, durably.
+func (j *Dir) createIndexFiles(names []string) error {
 	dirs := map[string]bool{}
 	for _, name := range names {
 		dir := filepath.Dir(name)
@@ -91,17 +91,17 @@ func (j *Dir) createEntries(names []string) error {
 	return nil
 }
 
-// indexRecord creates the entries that the run needs once rec is written.
-func (j *Dir) indexRecord(l *dirLease, rec lifecycle.Record) error {
+// updateIndexForRecord creates the entries that the run needs once rec is written.
+func (j *Dir) updateIndexForRecord(l *dirLease, rec lifecycle.Record) error {
 	h := contract.Summarize([]lifecycle.Record{rec})
 	var entries []string
 	switch {
 	case rec.Rev == 1:
-		entries = j.indexEntries(h)
+		entries = j.indexPathsOfRun(h)
 	case h.State == lifecycle.StateOpen && !l.listedOpen:
-		entries = []string{j.openIndexPath(h.Run)}
+		entries = []string{j.openRunMarkerPath(h.Run)}
 	}
-	if err := j.createEntries(entries); err != nil {
+	if err := j.createIndexFiles(entries); err != nil {
 		return err
 	}
 	l.listedOpen = h.State == lifecycle.StateOpen
@@ -114,9 +114,9 @@ func (j *Dir) hasIndex() (bool, error) {
 		return false, nil
 	}
 	if err != nil {
-		return false, j.ioError("the index cannot be read", err)
+		return false, j.wrapIOError("the index cannot be read", err)
 	}
-	return true, j.ioError("the index cannot be read", file.Close())
+	return true, j.wrapIOError("the index cannot be read", file.Close())
 }
 
 // ensureIndex indexes a directory that has no complete index. Several processes may do so at once.
@@ -134,12 +134,12 @@ func (j *Dir) ensureIndex(ctx context.Context) error {
 	}
 	var entries []string
 	for _, h := range heads {
-		entries = append(entries, j.indexEntries(h)...)
+		entries = append(entries, j.indexPathsOfRun(h)...)
 	}
-	if err = j.createEntries(entries); err == nil {
-		err = j.createEntries([]string{j.indexPath("complete")})
+	if err = j.createIndexFiles(entries); err == nil {
+		err = j.createIndexFiles([]string{j.indexPath("complete")})
 	}
-	return j.ioError("nothing was started", err)
+	return j.wrapIOError("nothing was started", err)
 }
 
 // Find implements [lifecycle.Journal]. With Open or Target, Find reads only the open runs, or those of the target. With Kind, Find stops reading at the limit.
@@ -149,7 +149,7 @@ func (j *Dir) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSumma
 }
 
 func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.RunSummary, err error) {
-	if err := cmp.Or(j.checkPath(), contract.CheckQuery(ctx, q)); err != nil {
+	if err := cmp.Or(j.checkPathIsSet(), contract.ValidateQuery(ctx, q)); err != nil {
 		return nil, err
 	}
 	var after lifecycle.RunSummary
@@ -169,7 +169,7 @@ func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Ru
 	case q.Open:
 		runs, err = j.listIndex("open", ".")
 	case q.Target != "":
-		runs, err = j.listIndex("targets", indexKey(q.Target), unknownKey)
+		runs, err = j.listIndex("targets", indexDirName(q.Target), unknownKey)
 	default:
 		return j.findByKind(ctx, q, after)
 	}
@@ -180,7 +180,7 @@ func (j *Dir) findRuns(ctx context.Context, q lifecycle.Query) (_ []lifecycle.Ru
 	if err != nil {
 		return nil, err
 	}
-	return contract.SelectPage(heads, q, after), nil
+	return contract.SortAndPaginate(heads, q, after), nil
 }
 
 // listIndex returns the names in the given subdirectories of a part of the index.
@@ -188,15 +188,15 @@ func (j *Dir) listIndex(part string, keys ...string) (all []string, err error) {
 	for _, key := range keys {
 		names, err := j.fs.ReadDir(j.indexPath(part, key))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, j.ioError("the index cannot be read", err)
+			return nil, j.wrapIOError("the index cannot be read", err)
 		}
 		all = append(all, names...)
 	}
 	return all, nil
 }
 
-// listKind returns the entries of a kind, or of all kinds with that prefix, newest first.
-func (j *Dir) listKind(kind string) ([]string, error) {
+// listKindIndex returns the entries of a kind, or of all kinds with that prefix, newest first.
+func (j *Dir) listKindIndex(kind string) ([]string, error) {
 	keys, err := j.listIndex("kinds", ".")
 	if err != nil {
 		return nil, err
@@ -213,24 +213,24 @@ func (j *Dir) listKind(kind string) ([]string, error) {
 
 // findByKind reads runs in the order of the index, and stops at the limit.
 func (j *Dir) findByKind(ctx context.Context, q lifecycle.Query, after lifecycle.RunSummary) ([]lifecycle.RunSummary, error) {
-	entries, err := j.listKind(q.Kind)
+	entries, err := j.listKindIndex(q.Kind)
 	if err != nil {
 		return nil, err
 	}
 	if q.After != "" {
-		cursor := kindEntryName(after)
-		if i := slices.IndexFunc(entries, func(entry string) bool { return isKindEntryOf(entry, after) }); i >= 0 {
+		cursor := kindIndexFileName(after)
+		if i := slices.IndexFunc(entries, func(entry string) bool { return isIndexFileOfRun(entry, after) }); i >= 0 {
 			cursor = entries[i] // a damaged run may have lost its time
 		}
 		entries = slices.DeleteFunc(entries, func(entry string) bool { return entry >= cursor })
 	}
 	var heads []lifecycle.RunSummary
 	for _, entry := range entries {
-		found, err := j.readSummaries(ctx, []string{runOfKindEntry(entry)}, q)
+		found, err := j.readSummaries(ctx, []string{runIDFromIndexFile(entry)}, q)
 		if err != nil {
 			return nil, err
 		}
-		if len(found) > 0 && isKindEntryOf(entry, found[0]) {
+		if len(found) > 0 && isIndexFileOfRun(entry, found[0]) {
 			if heads = append(heads, found[0]); len(heads) == q.Limit {
 				break
 			}
@@ -262,7 +262,7 @@ func (j *Dir) readSummaries(ctx context.Context, runs []string, q lifecycle.Quer
 
 // readSummary reports corruption in the summary's Err, and failures of the file system as an error.
 func (j *Dir) readSummary(run string) (lifecycle.RunSummary, error) {
-	recs, _, err := j.readRun(run)
+	recs, _, err := j.readRunFile(run)
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Internal || kind == lifecycle.Precondition {
 		h := lifecycle.RunSummary{Run: run}
 		if len(recs) > 0 {
@@ -275,7 +275,7 @@ func (j *Dir) readSummary(run string) (lifecycle.RunSummary, error) {
 		return lifecycle.RunSummary{}, err
 	}
 	if len(recs) == 0 {
-		return lifecycle.RunSummary{}, contract.NoRunError(run)
+		return lifecycle.RunSummary{}, contract.RunNotFoundError(run)
 	}
 	h := contract.Summarize(recs)
 	if plan := recs[0].Plan; h.State == lifecycle.StateOpen && plan != nil {
@@ -297,7 +297,7 @@ func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {
 		return err
 	}
 	if recs[0].Plan == nil {
-		return lifecycle.Internal.Errorf("%s: %w", j.runFile(h.Run), newCorruptionError("it has no plan"))
+		return lifecycle.Internal.Errorf("%s: %w", j.runFilePath(h.Run), newCorruptionError("it has no plan"))
 	}
 	// No process can continue the run during the removal, because Acquire needs the same gate.
 	door, err := j.lockAcquireGate(ctx, recs[0].Plan.LeaseTarget())
@@ -305,40 +305,40 @@ func (j *Dir) removeRun(ctx context.Context, h lifecycle.RunSummary) error {
 		return err
 	}
 	defer door.Close()
-	file, err := j.fs.OpenLocked(j.runFile(h.Run), os.O_RDWR)
+	file, err := j.fs.OpenLocked(j.runFilePath(h.Run), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
-		return contract.DrivenError("run "+h.Run, h.Run, "")
+		return contract.LockedByOwnerError("run "+h.Run, h.Run, "")
 	}
 	if err != nil {
-		return j.ioError("the run was kept", err)
+		return j.wrapIOError("the run was kept", err)
 	}
 	defer file.Close()
-	if recs, _, err = j.readRun(h.Run); err == nil {
+	if recs, _, err = j.readRunFile(h.Run); err == nil {
 		err = checkRemovable(h, recs)
 	}
 	if err != nil {
 		return err
 	}
 	// Remove the requests first: otherwise the next run of that name would receive them.
-	if err = j.fs.Remove(j.requestFile(h.Run)); err == nil {
-		err = j.syncDir(filepath.Dir(j.requestFile(h.Run)))
+	if err = j.fs.Remove(j.requestFilePath(h.Run)); err == nil {
+		err = j.syncDir(filepath.Dir(j.requestFilePath(h.Run)))
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		err = j.fs.Remove(j.runFile(h.Run))
+		err = j.fs.Remove(j.runFilePath(h.Run))
 	}
 	if err == nil {
-		j.removeEntries(contract.Summarize(recs))
+		j.removeIndexFiles(contract.Summarize(recs))
 	}
-	return j.ioError("the run was kept", err)
+	return j.wrapIOError("the run was kept", err)
 }
 
-// removeEntries removes a run from the index, once the run cannot come back after a crash. Errors
+// removeIndexFiles removes a run from the index, once the run cannot come back after a crash. Errors
 // are ignored, because readers skip stale entries.
-func (j *Dir) removeEntries(h lifecycle.RunSummary) {
+func (j *Dir) removeIndexFiles(h lifecycle.RunSummary) {
 	if j.syncDir(filepath.Join(j.path, "runs")) != nil {
 		return
 	}
-	for _, name := range append(j.indexEntries(h), j.openIndexPath(h.Run)) {
+	for _, name := range append(j.indexPathsOfRun(h), j.openRunMarkerPath(h.Run)) {
 		_ = j.fs.Remove(name)
 	}
 }

@@ -30,7 +30,7 @@ func (e *MovedError) Error() string {
 
 // CheckNotMoved returns an error with a [MovedError] if the journal was moved.
 func (j *Dir) CheckNotMoved() error {
-	if err := j.checkPath(); err != nil {
+	if err := j.checkPathIsSet(); err != nil {
 		return err
 	}
 	name := filepath.Join(j.path, MovedFile)
@@ -39,7 +39,7 @@ func (j *Dir) CheckNotMoved() error {
 		return nil
 	}
 	if err != nil {
-		return j.ioError("nothing was written", err)
+		return j.wrapIOError("nothing was written", err)
 	}
 	var moved MovedError
 	if err := json.Unmarshal(text, &moved); err != nil {
@@ -59,23 +59,23 @@ func (j *Dir) CheckNotMoved() error {
 // Errors: Conflict (a program drives a run, or moves the journal), Precondition (the journal was moved
 // to another place), and those of transfer.
 func (j *Dir) Move(ctx context.Context, to string, transfer func(ctx context.Context, began time.Time) error) error {
-	return lifecycle.WrapOp(j.moveJournal(ctx, to, transfer), "journal.Move")
+	return lifecycle.WrapOp(j.markMovedAndTransfer(ctx, to, transfer), "journal.Move")
 }
 
-func (j *Dir) moveJournal(ctx context.Context, to string, transfer func(context.Context, time.Time) error) error {
-	if err := cmp.Or(j.checkPath(), ctx.Err()); err != nil {
+func (j *Dir) markMovedAndTransfer(ctx context.Context, to string, transfer func(context.Context, time.Time) error) error {
+	if err := cmp.Or(j.checkPathIsSet(), ctx.Err()); err != nil {
 		return err
 	}
 	const lockTarget = "journal_move" // cannot collide: host names have no underscore
 	if err := j.makeDirs(filepath.Join("targets", lockTarget)); err != nil {
 		return err
 	}
-	door, err := j.fs.OpenLocked(j.targetFile(lockTarget, "door"), os.O_RDWR)
+	door, err := j.fs.OpenLocked(j.targetFilePath(lockTarget, "door"), os.O_RDWR)
 	if errors.Is(err, errFileLocked) {
 		return lifecycle.Conflict.Errorf("another program is moving the journal; wait for its end")
 	}
 	if err != nil {
-		return j.ioError("nothing was moved", err)
+		return j.wrapIOError("nothing was moved", err)
 	}
 	defer door.Close()
 
@@ -85,14 +85,14 @@ func (j *Dir) moveJournal(ctx context.Context, to string, transfer func(context.
 	switch {
 	case err == nil:
 		mark = &MovedError{To: to, Time: time.Now().UTC()}
-		err = j.ioError("nothing was moved", j.replaceFile(name, mark))
+		err = j.wrapIOError("nothing was moved", j.writeJSONAtomically(name, mark))
 	case isRepeated && mark.To == to:
 		err = nil
 	default:
 		return err
 	}
 	if err == nil {
-		err = j.checkIdle(ctx, lockTarget)
+		err = j.checkNoTargetLocked(ctx, lockTarget)
 	}
 	if err == nil {
 		err = transfer(ctx, mark.Time)
@@ -105,29 +105,29 @@ func (j *Dir) moveJournal(ctx context.Context, to string, transfer func(context.
 			"or make sure that there is no copy, and remove %s", err, name)
 	}
 	if undo := j.fs.Remove(name); !errors.Is(undo, fs.ErrNotExist) {
-		err = errors.Join(err, j.ioError("the journal stays marked as moved", cmp.Or(undo, j.syncDir(j.path))))
+		err = errors.Join(err, j.wrapIOError("the journal stays marked as moved", cmp.Or(undo, j.syncDir(j.path))))
 	}
 	return err
 }
 
-// checkIdle refuses a journal in which a program holds a target, except for the named one.
-func (j *Dir) checkIdle(ctx context.Context, except string) error {
+// checkNoTargetLocked refuses a journal in which a program holds a target, except for the named one.
+func (j *Dir) checkNoTargetLocked(ctx context.Context, except string) error {
 	targets, err := j.fs.ReadDir(filepath.Join(j.path, "targets"))
 	if err != nil {
-		return j.ioError("nothing was moved", err)
+		return j.wrapIOError("nothing was moved", err)
 	}
 	for _, target := range targets {
 		if target == except {
 			continue
 		}
-		if err := j.checkNotDriven(ctx, target); err != nil {
+		if err := j.checkTargetNotLocked(ctx, target); err != nil {
 			return fmt.Errorf("%w; stop that program first", err)
 		}
 	}
 	return nil
 }
 
-func (j *Dir) checkNotDriven(ctx context.Context, target string) error {
+func (j *Dir) checkTargetNotLocked(ctx context.Context, target string) error {
 	door, err := j.lockAcquireGate(ctx, target)
 	if err != nil {
 		return err

@@ -24,22 +24,22 @@ func (j *Dir) Signal(ctx context.Context, run string, req lifecycle.Request) err
 }
 
 func (j *Dir) appendRequest(ctx context.Context, run string, req lifecycle.Request) error {
-	if err := cmp.Or(j.checkPath(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
+	if err := cmp.Or(j.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return err
 	}
 	line, err := encodeRequest(run, req)
 	if err != nil {
 		return err
 	}
-	if recs, _, err := j.readRun(run); err != nil {
+	if recs, _, err := j.readRunFile(run); err != nil {
 		return err
 	} else if len(recs) == 0 {
-		return contract.NoRunError(run)
+		return contract.RunNotFoundError(run)
 	}
 	if err := j.makeDirs("requests"); err != nil {
 		return err
 	}
-	file, err := j.lockRequests(ctx, run)
+	file, err := j.lockRequestFile(ctx, run)
 	if err != nil {
 		return err
 	}
@@ -50,35 +50,35 @@ func (j *Dir) appendRequest(ctx context.Context, run string, req lifecycle.Reque
 	return j.writeRequest(file, run, line)
 }
 
-func (j *Dir) lockRequests(ctx context.Context, run string) (file, error) {
-	name := j.requestFile(run)
-	file, err := j.waitForLock(ctx, name, os.O_RDWR|os.O_APPEND, signalTimeout)
+func (j *Dir) lockRequestFile(ctx context.Context, run string) (file, error) {
+	name := j.requestFilePath(run)
+	file, err := j.openAndLockFile(ctx, name, os.O_RDWR|os.O_APPEND, signalTimeout)
 	if errors.Is(err, errFileLocked) {
 		return nil, lifecycle.Unavailable.Errorf("the request was not recorded: another process has been writing to %s for %v: find "+
 			"it with fuser and end it", name, signalTimeout)
 	}
-	return file, j.ioError("the request was not recorded", err)
+	return file, j.wrapIOError("the request was not recorded", err)
 }
 
 func (j *Dir) writeRequest(file file, run string, line []byte) error {
 	data, err := io.ReadAll(file)
 	if err != nil {
-		return j.ioError("the request was not recorded", err)
+		return j.wrapIOError("the request was not recorded", err)
 	}
-	_, size, err := parseRequests(j.requestFile(run), run, data)
+	_, size, err := parseRequests(j.requestFilePath(run), run, data)
 	if err != nil {
 		return err
 	}
 	if err := file.Truncate(size); err != nil { // a torn tail
-		return j.ioError("the request was not recorded", err)
+		return j.wrapIOError("the request was not recorded", err)
 	}
 	if err := writeAll(file, line); err != nil {
 		if undo := file.Truncate(size); undo != nil {
 			return j.errRequestOutcomeUnknown(run, fmt.Errorf("%w, and removing the partial request failed: %w", err, undo))
 		}
-		return j.ioError("the request was not recorded", err)
+		return j.wrapIOError("the request was not recorded", err)
 	}
-	if err := cmp.Or(file.Sync(), j.syncDir(filepath.Dir(j.requestFile(run)))); err != nil {
+	if err := cmp.Or(file.Sync(), j.syncDir(filepath.Dir(j.requestFilePath(run)))); err != nil {
 		return j.errRequestOutcomeUnknown(run, err)
 	}
 	return nil
@@ -86,7 +86,7 @@ func (j *Dir) writeRequest(file file, run string, line []byte) error {
 
 func (j *Dir) errRequestOutcomeUnknown(run string, err error) error {
 	return lifecycle.Unknown.Errorf("the request may or may not be in %s: check the file system, then read that file: %w",
-		j.requestFile(run), err)
+		j.requestFilePath(run), err)
 }
 
 // Signals implements [lifecycle.Journal].
@@ -96,16 +96,16 @@ func (j *Dir) Signals(ctx context.Context, run string) ([]lifecycle.Request, err
 }
 
 func (j *Dir) readRequests(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	if err := cmp.Or(j.checkPath(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
+	if err := cmp.Or(j.checkPathIsSet(), lifecycle.CheckRunID(run), ctx.Err()); err != nil {
 		return nil, err
 	}
-	data, err := j.readFile(j.requestFile(run))
+	data, err := j.readFile(j.requestFilePath(run))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, j.ioError("the requests cannot be read", err)
+		return nil, j.wrapIOError("the requests cannot be read", err)
 	}
-	reqs, _, err := parseRequests(j.requestFile(run), run, data)
+	reqs, _, err := parseRequests(j.requestFilePath(run), run, data)
 	return reqs, err
 }

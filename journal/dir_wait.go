@@ -26,11 +26,11 @@ func (j *Dir) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 }
 
 func (j *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {
-	if err := cmp.Or(j.checkPath(), contract.CheckWait(ctx, run)); err != nil {
+	if err := cmp.Or(j.checkPathIsSet(), contract.ValidateWaitArgs(ctx, run)); err != nil {
 		return seen, err
 	}
 	for range waitLimit / waitInterval {
-		now, err := j.readVersion(run)
+		now, err := j.readChangeToken(run)
 		if err != nil {
 			return seen, err
 		}
@@ -46,18 +46,18 @@ func (j *Dir) waitForChange(ctx context.Context, run string, seen int64) (int64,
 	return seen, nil
 }
 
-// readVersion returns the size of a run's files, or a checksum of the open runs' names for "".
-func (j *Dir) readVersion(run string) (version int64, err error) {
+// readChangeToken returns the size of a run's files, or a checksum of the open runs' names for "".
+func (j *Dir) readChangeToken(run string) (version int64, err error) {
 	if run == "" {
 		names, err := j.listIndex("open", ".")
 		return int64(crc32.ChecksumIEEE([]byte(strings.Join(names, "/")))), err
 	}
-	for _, name := range []string{j.runFile(run), j.requestFile(run)} {
+	for _, name := range []string{j.runFilePath(run), j.requestFilePath(run)} {
 		info, err := os.Stat(name)
 		if err == nil {
 			version += info.Size()
 		} else if !errors.Is(err, fs.ErrNotExist) {
-			return 0, j.ioError("the run cannot be read", err)
+			return 0, j.wrapIOError("the run cannot be read", err)
 		}
 	}
 	return version, nil

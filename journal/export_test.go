@@ -34,4 +34,4 @@ func ParseRecords(run string, data []byte) ([]lifecycle.Record, int64, error) {
 }
 
 // EncodeLine returns v as a line of a journal file.
-func EncodeLine(v any) ([]byte, error) { return encodeLine(v) }
+func EncodeLine(v any) ([]byte, error) { return encodeChecksummedLine(v) }

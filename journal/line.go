@@ -17,8 +17,8 @@ import (
 
 const checksumLen = len("00000000 ")
 
-// encodeLine returns v as a line, newline included.
-func encodeLine(v any) ([]byte, error) {
+// encodeChecksummedLine returns v as a line, newline included.
+func encodeChecksummedLine(v any) ([]byte, error) {
 	var b bytes.Buffer
 	b.WriteString("00000000 ")
 	enc := json.NewEncoder(&b)
@@ -35,8 +35,8 @@ func lineChecksum(payload []byte) string {
 	return fmt.Sprintf("%08x ", crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)))
 }
 
-// verifyLine returns the JSON of a line without its newline, and whether the checksum matches.
-func verifyLine(line []byte) ([]byte, bool) {
+// verifyLineChecksum returns the JSON of a line without its newline, and whether the checksum matches.
+func verifyLineChecksum(line []byte) ([]byte, bool) {
 	if len(line) < checksumLen {
 		return nil, false
 	}
@@ -50,13 +50,13 @@ func parseLines(file string, data []byte, each func(n int64, payload []byte) err
 	for n := int64(1); size < int64(len(data)); n++ {
 		rest := data[size:]
 		line, _, ended := bytes.Cut(rest, []byte("\n"))
-		payload, sound := verifyLine(line)
+		payload, sound := verifyLineChecksum(line)
 		switch {
 		case ended && sound:
 			if err := each(n, payload); err != nil {
 				return size, wrapWithPosition(file, n, size, err)
 			}
-		case !ended && !hasLostNewline(line):
+		case !ended && !hasDataAfterRecord(line):
 			return size, nil
 		default:
 			return size, wrapWithPosition(file, n, size, newCorruptionError("the checksum is wrong"))
@@ -66,8 +66,8 @@ func parseLines(file string, data []byte, each func(n int64, payload []byte) err
 	return size, nil
 }
 
-// hasLostNewline reports whether other bytes follow a complete record in line. Such a record once had a newline, so it was acknowledged and must not be dropped. Trailing zeros do not count: a crash leaves them in place of a newline.
-func hasLostNewline(line []byte) bool {
+// hasDataAfterRecord reports whether other bytes follow a complete record in line. Such a record once had a newline, so it was acknowledged and must not be dropped. Trailing zeros do not count: a crash leaves them in place of a newline.
+func hasDataAfterRecord(line []byte) bool {
 	if len(line) < checksumLen {
 		return false
 	}
@@ -77,7 +77,7 @@ func hasLostNewline(line []byte) bool {
 		return false
 	}
 	end := checksumLen + int(dec.InputOffset())
-	_, sound := verifyLine(line[:end])
+	_, sound := verifyLineChecksum(line[:end])
 	return sound && len(bytes.Trim(line[end:], "\x00")) > 0
 }
 
@@ -91,8 +91,8 @@ func wrapWithPosition(file string, n, offset int64, err error) error {
 	return lifecycle.KindOf(err).Errorf("%s, line %d, at byte %d: %w", file, n, offset, err)
 }
 
-// decodeLine checks the version of the JSON and decodes it into v. Unknown fields are an error.
-func decodeLine(payload []byte, v any) error {
+// decodeVersionedJSON checks the version of the JSON and decodes it into v. Unknown fields are an error.
+func decodeVersionedJSON(payload []byte, v any) error {
 	var head struct {
 		Version int `json:"v"`
 	}
@@ -122,7 +122,7 @@ func parseRecords(file, run string, data []byte) ([]lifecycle.Record, int64, err
 	epoch := int64(1)
 	size, err := parseLines(file, data, func(n int64, payload []byte) error {
 		var rec lifecycle.Record
-		if err := decodeLine(payload, &rec); err != nil {
+		if err := decodeVersionedJSON(payload, &rec); err != nil {
 			return err
 		}
 		switch {
@@ -143,7 +143,7 @@ func parseRecords(file, run string, data []byte) ([]lifecycle.Record, int64, err
 // encodeRecord fills in the fields that the journal sets, and returns rec with its line.
 func encodeRecord(lease lifecycle.Lease, rev int64, rec lifecycle.Record) (lifecycle.Record, []byte, error) {
 	rec.Version, rec.Run, rec.Rev, rec.Epoch = lifecycle.JournalVersion, lease.Run, rev, lease.Epoch
-	line, err := encodeLine(rec)
+	line, err := encodeChecksummedLine(rec)
 	if err != nil {
 		return rec, nil, lifecycle.Invalid.Errorf("the %s record of run %s cannot be written as JSON: %w", rec.Type, rec.Run, err)
 	}
@@ -158,7 +158,7 @@ type requestLine struct {
 }
 
 func encodeRequest(run string, req lifecycle.Request) ([]byte, error) {
-	line, err := encodeLine(requestLine{lifecycle.JournalVersion, run, req})
+	line, err := encodeChecksummedLine(requestLine{lifecycle.JournalVersion, run, req})
 	if err != nil {
 		return nil, lifecycle.Invalid.Errorf("the request about run %s cannot be written as JSON: %w", run, err)
 	}
@@ -169,7 +169,7 @@ func parseRequests(file, run string, data []byte) ([]lifecycle.Request, int64, e
 	var reqs []lifecycle.Request
 	size, err := parseLines(file, data, func(_ int64, payload []byte) error {
 		var line requestLine
-		if err := decodeLine(payload, &line); err != nil {
+		if err := decodeVersionedJSON(payload, &line); err != nil {
 			return err
 		}
 		if line.Run != run {
@@ -184,7 +184,7 @@ func parseRequests(file, run string, data []byte) ([]lifecycle.Request, int64, e
 // checkRemovable refuses to remove a run that has no records, has changed since h was read, or is open.
 func checkRemovable(h lifecycle.RunSummary, recs []lifecycle.Record) error {
 	if len(recs) == 0 {
-		return contract.NoRunError(h.Run)
+		return contract.RunNotFoundError(h.Run)
 	}
 	return contract.CheckRemovable(h, contract.Summarize(recs))
 }

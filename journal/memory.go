@@ -83,8 +83,8 @@ func (c *Controller) Kill() {
 	c.dropLocks()
 }
 
-// Expire ends c's leases without killing c, as a long pause of the process would. The next Append of c fails with [lifecycle.Conflict].
-func (c *Controller) Expire() {
+// ExpireLeases ends c's leases without killing c, as a long pause of the process would. The next Append of c fails with [lifecycle.Conflict].
+func (c *Controller) ExpireLeases() {
 	c.store.mu.Lock()
 	defer c.store.mu.Unlock()
 	c.dropLocks()
@@ -102,11 +102,11 @@ func (c *Controller) dropLocks() {
 // Acquire implements [lifecycle.Journal].
 func (c *Controller) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	lease, err := c.acquireLease(ctx, target, run, cmp.Or(owner, c.owner))
-	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetHost(target))
+	return lease, lifecycle.Wrap(err, "journal.Acquire", contract.TargetNameIfValid(target))
 }
 
 func (c *Controller) acquireLease(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
-	if err := contract.CheckAcquire(ctx, target, run, owner); err != nil {
+	if err := contract.ValidateAcquireArgs(ctx, target, run, owner); err != nil {
 		return lifecycle.Lease{}, err
 	}
 	m, err := c.lockStore()
@@ -116,10 +116,10 @@ func (c *Controller) acquireLease(ctx context.Context, target, run, owner string
 	defer m.mu.Unlock()
 	t := m.targets[target]
 	if t.driver != nil {
-		return lifecycle.Lease{}, contract.DrivenError(target, t.last.Run, t.last.Owner)
+		return lifecycle.Lease{}, contract.LockedByOwnerError(target, t.last.Run, t.last.Owner)
 	}
 	if last := m.runs[t.last.Run]; last != nil && t.last.Run != run && !contract.IsFinished(last.records) {
-		return lifecycle.Lease{}, contract.UnfinishedError(target, t.last.Run, t.last.Owner)
+		return lifecycle.Lease{}, contract.UnfinishedRunError(target, t.last.Run, t.last.Owner)
 	}
 	r := m.runs[run]
 	if r == nil {
@@ -127,7 +127,7 @@ func (c *Controller) acquireLease(ctx context.Context, target, run, owner string
 		m.runs[run] = r
 	}
 	if r.target != target {
-		return lifecycle.Lease{}, contract.OtherTargetError(run, r.target, target)
+		return lifecycle.Lease{}, contract.TargetMismatchError(run, r.target, target)
 	}
 	lease := lifecycle.Lease{Target: target, Run: run, Owner: owner, Epoch: t.last.Epoch + 1}
 	m.targets[target] = memTarget{c, lease}
@@ -154,29 +154,29 @@ func (c *Controller) lockStore() (*Memory, error) {
 
 // Append implements [lifecycle.Journal].
 func (c *Controller) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(c.appendRecord(ctx, lease, rec), "journal.Append", contract.TargetNameIfValid(lease.Target))
 }
 
 func (c *Controller) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if err := c.callHook(true, lease, rec); err != nil {
+	if err := c.callAppendHook(true, lease, rec); err != nil {
 		return err
 	}
 	rec, err := c.storeRecord(lease, rec)
 	if err != nil {
 		return err
 	}
-	if err := c.callHook(false, lease, rec); err != nil {
+	if err := c.callAppendHook(false, lease, rec); err != nil {
 		return lifecycle.Unknown.Errorf("the %s record was written, and the reply was lost: %w", rec.Type, err)
 	}
 	return nil
 }
 
-// callHook calls the hook without the store's lock, so that the hook can use the journal. Before the write, callHook checks the
+// callAppendHook calls the hook without the store's lock, so that the hook can use the journal. Before the write, callAppendHook checks the
 // lease, and completes the record for the hook.
-func (c *Controller) callHook(before bool, lease lifecycle.Lease, rec lifecycle.Record) error {
+func (c *Controller) callAppendHook(before bool, lease lifecycle.Lease, rec lifecycle.Record) error {
 	m, err := c.lockStore()
 	if err != nil {
 		return err
@@ -209,7 +209,7 @@ func (c *Controller) storeRecord(lease lifecycle.Lease, rec lifecycle.Record) (l
 		return rec, err
 	}
 	var kept lifecycle.Record
-	if err := decodeLine(line[checksumLen:len(line)-1], &kept); err != nil {
+	if err := decodeVersionedJSON(line[checksumLen:len(line)-1], &kept); err != nil {
 		return rec, err
 	}
 	r := m.runs[lease.Run]
@@ -235,7 +235,7 @@ func (c *Controller) encodeNextRecord(lease lifecycle.Lease, rec lifecycle.Recor
 func (c *Controller) Release(_ context.Context, lease lifecycle.Lease) error {
 	m, err := c.lockStore()
 	if err != nil {
-		return lifecycle.Wrap(err, "journal.Release", contract.TargetHost(lease.Target))
+		return lifecycle.Wrap(err, "journal.Release", contract.TargetNameIfValid(lease.Target))
 	}
 	defer m.mu.Unlock()
 	if m.targets[lease.Target] == (memTarget{c, lease}) {
@@ -273,24 +273,24 @@ func (c *Controller) copyRun(ctx context.Context, run string) (memRun, error) {
 	defer m.mu.Unlock()
 	r := m.runs[run]
 	if r == nil || r.rev == 0 {
-		return memRun{}, contract.NoRunError(run)
+		return memRun{}, contract.RunNotFoundError(run)
 	}
 	return *r, nil
 }
 
 // CheckLease implements [lifecycle.Journal].
 func (c *Controller) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
-	err := c.withStore(ctx.Err(), func(m *Memory) error {
+	err := c.withLockedStore(ctx.Err(), func(m *Memory) error {
 		if m.targets[lease.Target] != (memTarget{c, lease}) {
 			return contract.LeaseLostError(lease)
 		}
 		return nil
 	})
-	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(err, "journal.CheckLease", contract.TargetNameIfValid(lease.Target))
 }
 
-// withStore calls f with the store locked. A refusal that is not nil is returned instead.
-func (c *Controller) withStore(refusal error, f func(*Memory) error) error {
+// withLockedStore calls f with the store locked. A refusal that is not nil is returned instead.
+func (c *Controller) withLockedStore(refusal error, f func(*Memory) error) error {
 	if refusal != nil {
 		return refusal
 	}
@@ -304,7 +304,7 @@ func (c *Controller) withStore(refusal error, f func(*Memory) error) error {
 
 // Find implements [lifecycle.Journal].
 func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifecycle.RunSummary, err error) {
-	err = c.withStore(contract.CheckQuery(ctx, q), func(m *Memory) error {
+	err = c.withLockedStore(contract.ValidateQuery(ctx, q), func(m *Memory) error {
 		var matches []lifecycle.RunSummary
 		var after lifecycle.RunSummary
 		for run, r := range m.runs {
@@ -324,9 +324,9 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 			matches = append(matches, h)
 		}
 		if after.Run != q.After {
-			return contract.NoRunError(q.After)
+			return contract.RunNotFoundError(q.After)
 		}
-		heads = contract.SelectPage(matches, q, after)
+		heads = contract.SortAndPaginate(matches, q, after)
 		return nil
 	})
 	return heads, lifecycle.WrapOp(err, "journal.Find")
@@ -334,13 +334,13 @@ func (c *Controller) Find(ctx context.Context, q lifecycle.Query) (heads []lifec
 
 // Remove implements [lifecycle.Journal].
 func (c *Controller) Remove(ctx context.Context, h lifecycle.RunSummary) error {
-	err := c.withStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
+	err := c.withLockedStore(cmp.Or(lifecycle.CheckRunID(h.Run), ctx.Err()), func(m *Memory) error {
 		r := m.runs[h.Run]
 		if r == nil {
-			return contract.NoRunError(h.Run)
+			return contract.RunNotFoundError(h.Run)
 		}
 		if t := m.targets[r.target]; t.driver != nil && t.last.Run == h.Run {
-			return contract.DrivenError("run "+h.Run, h.Run, t.last.Owner)
+			return contract.LockedByOwnerError("run "+h.Run, h.Run, t.last.Owner)
 		}
 		if err := checkRemovable(h, r.records); err != nil {
 			return err
@@ -356,7 +356,7 @@ func (c *Controller) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 // Wait implements [lifecycle.Journal] without polling.
 func (c *Controller) Wait(ctx context.Context, run string, seen int64) (int64, error) {
 	now, changed := seen, make(chan struct{})
-	err := c.withStore(contract.CheckWait(ctx, run), func(m *Memory) error {
+	err := c.withLockedStore(contract.ValidateWaitArgs(ctx, run), func(m *Memory) error {
 		if m.versions[run] == seen {
 			m.waiters[changed] = run
 			m.mu.Unlock()
@@ -404,7 +404,7 @@ func (c *Controller) appendRequest(ctx context.Context, run string, req lifecycl
 	defer m.mu.Unlock()
 	r := m.runs[run]
 	if r == nil { // removed meanwhile
-		return contract.NoRunError(run)
+		return contract.RunNotFoundError(run)
 	}
 	r.requests = append(r.requests, line...)
 	m.wakeWaiters(run)
@@ -429,58 +429,58 @@ func (c *Controller) readRequests(ctx context.Context, run string) ([]lifecycle.
 	return reqs, err
 }
 
-// ownController returns the journal's own controller.
-func (m *Memory) ownController() *Controller {
+// defaultController returns the journal's own controller.
+func (m *Memory) defaultController() *Controller {
 	m.once.Do(func() { m.self.store, m.self.owner = m, "this program" })
 	return &m.self
 }
 
 // Acquire is [Controller.Acquire] of the journal's own controller.
 func (m *Memory) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
-	return m.ownController().Acquire(ctx, target, run, owner)
+	return m.defaultController().Acquire(ctx, target, run, owner)
 }
 
 // Append is [Controller.Append] of the journal's own controller.
 func (m *Memory) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return m.ownController().Append(ctx, lease, rec)
+	return m.defaultController().Append(ctx, lease, rec)
 }
 
 // Release is [Controller.Release] of the journal's own controller.
 func (m *Memory) Release(ctx context.Context, lease lifecycle.Lease) error {
-	return m.ownController().Release(ctx, lease)
+	return m.defaultController().Release(ctx, lease)
 }
 
 // Records is [Controller.Records] of the journal's own controller.
 func (m *Memory) Records(ctx context.Context, run string) ([]lifecycle.Record, error) {
-	return m.ownController().Records(ctx, run)
+	return m.defaultController().Records(ctx, run)
 }
 
 // CheckLease is [Controller.CheckLease] of the journal's own controller.
 func (m *Memory) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
-	return m.ownController().CheckLease(ctx, lease)
+	return m.defaultController().CheckLease(ctx, lease)
 }
 
 // Find is [Controller.Find] of the journal's own controller.
 func (m *Memory) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
-	return m.ownController().Find(ctx, q)
+	return m.defaultController().Find(ctx, q)
 }
 
 // Remove is [Controller.Remove] of the journal's own controller.
 func (m *Memory) Remove(ctx context.Context, h lifecycle.RunSummary) error {
-	return m.ownController().Remove(ctx, h)
+	return m.defaultController().Remove(ctx, h)
 }
 
 // Wait is [Controller.Wait] of the journal's own controller.
 func (m *Memory) Wait(ctx context.Context, run string, seen int64) (int64, error) {
-	return m.ownController().Wait(ctx, run, seen)
+	return m.defaultController().Wait(ctx, run, seen)
 }
 
 // Signal is [Controller.Signal] of the journal's own controller.
 func (m *Memory) Signal(ctx context.Context, run string, req lifecycle.Request) error {
-	return m.ownController().Signal(ctx, run, req)
+	return m.defaultController().Signal(ctx, run, req)
 }
 
 // Signals is [Controller.Signals] of the journal's own controller.
 func (m *Memory) Signals(ctx context.Context, run string) ([]lifecycle.Request, error) {
-	return m.ownController().Signals(ctx, run)
+	return m.defaultController().Signals(ctx, run)
 }

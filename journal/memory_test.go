@@ -17,7 +17,7 @@ func TestMemoryConforms(t *testing.T) {
 		return journaltest.Store{
 			Open:   func() lifecycle.Journal { return store.Controller("test") },
 			Crash:  func(j lifecycle.Journal) { j.(*journal.Controller).Kill() },
-			Expire: func(j lifecycle.Journal) { j.(*journal.Controller).Expire() },
+			Expire: func(j lifecycle.Journal) { j.(*journal.Controller).ExpireLeases() },
 		}
 	})
 }
@@ -87,7 +87,7 @@ func TestMemoryOnAppend(t *testing.T) {
 			kind:  lifecycle.Unknown, written: true,
 		},
 		"expired before": {
-			before: func(c *journal.Controller) error { c.Expire(); return nil },
+			before: func(c *journal.Controller) error { c.ExpireLeases(); return nil },
 			kind:   lifecycle.Conflict,
 		},
 		"nothing": {written: true},

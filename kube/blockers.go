@@ -37,8 +37,8 @@ func (e *StuckError) Error() string {
 	return left + ": " + strings.Join(text, "; ")
 }
 
-// stuckError returns the error of a drain whose context has ended.
-func (d *drainer) stuckError(ctx context.Context) error {
+// remainingPodsError returns the error of a drain whose context has ended.
+func (d *drainer) remainingPodsError(ctx context.Context) error {
 	e := &StuckError{Node: d.node, At: time.Now()}
 	for _, t := range d.order {
 		b, _ := d.describeBlocker(t)
@@ -61,7 +61,7 @@ func (d *drainer) describeBlocker(t *podEviction) (b Blocker, stuck bool) {
 	case t.state == stateRefused:
 		b.Reason, stuck = t.lastErr.Error(), true
 	case t.state == stateTerminating:
-		b.Reason, stuck = d.explainTermination(t)
+		b.Reason, stuck = d.explainTerminatingPod(t)
 	case t.lastErr == nil:
 		b.Reason = "the pod waits for its eviction"
 	case errors.As(t.lastErr, &blocked):
@@ -83,14 +83,14 @@ func (d *drainer) explainBlockedEviction(t *podEviction, refusal *BlockedError) 
 	case known.err != nil:
 		return fmt.Sprintf("the eviction is refused: %s (the budgets cannot be read: %v)", refusal.Message, known.err), list
 	case len(list) > 1:
-		return describeOverlap(list), list
+		return describeOverlappingBudgets(list), list
 	case len(list) == 1:
 		return list[0].describeWithAdvice(), list
 	}
 	return "the eviction is refused: " + refusal.Message, nil
 }
 
-func (d *drainer) explainTermination(t *podEviction) (why string, stuck bool) {
+func (d *drainer) explainTerminatingPod(t *podEviction) (why string, stuck bool) {
 	grace := d.gracePeriodOf(t)
 	late := time.Since(t.since) > grace+extraGrace
 	switch {
@@ -110,19 +110,19 @@ func (d *drainer) explainTermination(t *podEviction) (why string, stuck bool) {
 
 // gracePeriodOf returns the pod's grace period.
 func (d *drainer) gracePeriodOf(t *podEviction) time.Duration {
-	if g := d.policy.gracePeriod(); g != nil && t.requested {
+	if g := d.policy.gracePeriodOverride(); g != nil && t.requested {
 		return *g
 	}
 	return t.pod.GracePeriod
 }
 
-// pollClusterState reads the state that has no watch. It runs once per polling interval.
-func (d *drainer) pollClusterState(ctx context.Context) {
+// recheckBlockersAndReport reads the state that has no watch. It runs once per polling interval.
+func (d *drainer) recheckBlockersAndReport(ctx context.Context) {
 	if ctx.Err() != nil {
 		return // reads would fail because of ctx
 	}
-	d.readBudgets(ctx)
-	d.checkDeadKubelet(ctx)
+	d.retryEvictionsBudgetsAllow(ctx)
+	d.scheduleForceDeleteIfOff(ctx)
 	d.skipStrandedPods(ctx)
 	d.reportProgress(ctx)
 }
@@ -133,8 +133,8 @@ type budgetList struct {
 	err  error
 }
 
-// readBudgets reads the budgets of namespaces with blocked pods, and schedules as many evictions as the budgets allow now.
-func (d *drainer) readBudgets(ctx context.Context) {
+// retryEvictionsBudgetsAllow reads the budgets of namespaces with blocked pods, and schedules as many evictions as the budgets allow now.
+func (d *drainer) retryEvictionsBudgetsAllow(ctx context.Context) {
 	blocked := map[string][]*podEviction{}
 	for _, t := range d.order {
 		if t.state == stateWaiting && errors.As(t.lastErr, new(*BlockedError)) {
@@ -154,11 +154,11 @@ func (d *drainer) readBudgets(ctx context.Context) {
 			continue
 		}
 		d.budgets[ns] = budgetList{list: list}
-		scheduleAllowedEvictions(list, blocked[ns])
+		clearBackoffWithinBudget(list, blocked[ns])
 	}
 }
 
-func scheduleAllowedEvictions(budgets []Budget, blocked []*podEviction) {
+func clearBackoffWithinBudget(budgets []Budget, blocked []*podEviction) {
 	allowed := map[string]int{}
 	for _, b := range budgets {
 		allowed[b.Name] = b.Allowed
@@ -168,7 +168,7 @@ func scheduleAllowedEvictions(budgets []Budget, blocked []*podEviction) {
 		switch {
 		case len(cover) > 1:
 			continue
-		case len(cover) == 1 && cover[0].consumesDisruption(t.pod):
+		case len(cover) == 1 && cover[0].evictionCountsAgainstBudget(t.pod):
 			if allowed[cover[0].Name] < 1 {
 				continue
 			}
@@ -178,8 +178,8 @@ func scheduleAllowedEvictions(budgets []Budget, blocked []*podEviction) {
 	}
 }
 
-// checkDeadKubelet checks whether the node's kubelet is alive when pods do not terminate. If the kubelet is dead and the machine is proven to be off, the pods are scheduled for forced deletion.
-func (d *drainer) checkDeadKubelet(ctx context.Context) {
+// scheduleForceDeleteIfOff checks whether the node's kubelet is alive when pods do not terminate. If the kubelet is dead and the machine is proven to be off, the pods are scheduled for forced deletion.
+func (d *drainer) scheduleForceDeleteIfOff(ctx context.Context) {
 	var ending []*podEviction
 	late := false
 	for _, t := range d.order {
@@ -216,7 +216,7 @@ func (d *drainer) checkDeadKubelet(ctx context.Context) {
 // skipStrandedPods stops waiting for stranded pods.
 func (d *drainer) skipStrandedPods(ctx context.Context) {
 	overdue := slices.DeleteFunc(slices.Clone(d.order), func(t *podEviction) bool {
-		return t.state != stateTerminating || !d.isStranded(t.pod, Node{})
+		return t.state != stateTerminating || !d.shouldSkipStrandedPod(t.pod, Node{})
 	})
 	if len(overdue) == 0 {
 		return
@@ -226,7 +226,7 @@ func (d *drainer) skipStrandedPods(ctx context.Context) {
 		return
 	}
 	for _, t := range overdue {
-		if d.isStranded(t.pod, n) {
+		if d.shouldSkipStrandedPod(t.pod, n) {
 			d.untrackPod(t.pod.UID)
 			d.skipped[t.pod.UID] = true
 			d.total--

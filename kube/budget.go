@@ -46,9 +46,9 @@ func budgetsForPod(budgets []Budget, pod Pod) []Budget {
 	return list
 }
 
-// consumesDisruption reports whether evicting the pod uses one of the disruptions that the budget allows. A pod that is not ready uses none
+// evictionCountsAgainstBudget reports whether evicting the pod uses one of the disruptions that the budget allows. A pod that is not ready uses none
 // while enough others are ready, or if the budget's unhealthyPodEvictionPolicy is AlwaysAllow.
-func (b Budget) consumesDisruption(pod Pod) bool {
+func (b Budget) evictionCountsAgainstBudget(pod Pod) bool {
 	ready, _ := pod.Ready()
 	return ready || !b.AlwaysEvictUnhealthy && (b.Healthy < b.Desired || b.Desired == 0)
 }
@@ -61,8 +61,8 @@ func toBudgetStatuses(budgets []Budget) []BudgetStatus {
 	return list
 }
 
-// describeOverlap describes the problem when several budgets cover one pod.
-func describeOverlap(budgets []BudgetStatus) string {
+// describeOverlappingBudgets describes the problem when several budgets cover one pod.
+func describeOverlappingBudgets(budgets []BudgetStatus) string {
 	var names []string
 	for _, b := range budgets {
 		names = append(names, b.Name)

@@ -22,7 +22,7 @@ const adminOwner = "an administrator"
 // server could not be reached, and those of the API.
 func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Cordon"
-	if err := validateArgs(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -34,10 +34,10 @@ func Cordon(ctx context.Context, api API, node string, opts ...Option) error {
 
 // cordonNode returns the updated node, and reports whether this call cordoned it or may have.
 func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Node, did bool, err error) {
-	now, err = updateNode(ctx, api, node, o, func(n Node) (*NodePatch, error) {
+	now, err = patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
 		m, marked := cordonMarkOf(n)
-		if marked && o.isSuperseded(m) {
-			return nil, o.supersededError(m)
+		if marked && o.isCordonedByNewerEpoch(m) {
+			return nil, o.newerEpochConflictError(m)
 		}
 		if n.Unschedulable && (!marked || !o.ownsCordon(m) || m.epoch >= o.epoch) {
 			return nil, nil
@@ -50,10 +50,10 @@ func cordonNode(ctx context.Context, api Nodes, node string, o options) (now Nod
 }
 
 // Uncordon undoes a cordon that [Cordon] made for the same owner. The cordon of anybody else is kept, and Uncordon returns nil,
-// as for a node that does not exist. Options are those of Cordon and [AnyOwner]; errors are those of Cordon.
+// as for a node that does not exist. Options are those of Cordon and [UncordonAnyOwner]; errors are those of Cordon.
 func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Uncordon"
-	if err := validateArgs(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -63,14 +63,14 @@ func Uncordon(ctx context.Context, api API, node string, opts ...Option) error {
 }
 
 func uncordonNode(ctx context.Context, api Nodes, node string, o options) error {
-	_, err := updateNode(ctx, api, node, o, func(n Node) (*NodePatch, error) {
+	_, err := patchNodeWithRetry(ctx, api, node, o, func(n Node) (*NodePatch, error) {
 		undo := &NodePatch{Unschedulable: ptrTo(false), Annotations: map[string]*string{cordonAnnotation: nil}}
 		m, marked := cordonMarkOf(n)
 		switch {
 		case !marked || m.epoch == foreignEpoch || !o.ownsCordon(m) && !o.anyOwner:
 			return nil, nil
-		case o.isSuperseded(m):
-			return nil, o.supersededError(m)
+		case o.isCordonedByNewerEpoch(m):
+			return nil, o.newerEpochConflictError(m)
 		}
 		return undo, nil
 	})
@@ -148,11 +148,11 @@ func cordonOwnerName(n Node) string {
 
 func (o options) ownsCordon(m cordonMark) bool { return m.epoch != foreignEpoch && m.owner == o.owner }
 
-// isSuperseded reports whether a later driver of this run wrote the mark. Outside a run there is no epoch, so the result is false.
-func (o options) isSuperseded(m cordonMark) bool {
+// isCordonedByNewerEpoch reports whether a later driver of this run wrote the mark. Outside a run there is no epoch, so the result is false.
+func (o options) isCordonedByNewerEpoch(m cordonMark) bool {
 	return o.ownsCordon(m) && o.epoch > 0 && m.epoch > o.epoch
 }
 
-func (o options) supersededError(m cordonMark) error {
+func (o options) newerEpochConflictError(m cordonMark) error {
 	return lifecycle.Conflict.Errorf("a later driver of %s has marked the node (epoch %d, ours is %d); nothing was changed: leave the node to that driver", m.owner, m.epoch, o.epoch)
 }

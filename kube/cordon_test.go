@@ -94,14 +94,14 @@ func TestStaleMarkDoesNotClaimForeignCordon(t *testing.T) {
 	require.NoError(t, kube.Cordon(t.Context(), c, here))
 	c.nodes[here].CordonManager = "kubectl"
 	require.Empty(t, kube.CordonedBy(c.getNode(here)))
-	require.NoError(t, kube.Uncordon(t.Context(), c, here, kube.AnyOwner()))
+	require.NoError(t, kube.Uncordon(t.Context(), c, here, kube.UncordonAnyOwner()))
 	require.True(t, c.getNode(here).Unschedulable)
 	c.nodes[here].CordonManager = kube.FieldManager
 	require.NoError(t, kube.Uncordon(t.Context(), c, here))
 	assertCordoned(t, c, false)
 }
 
-// AnyOwner undoes only cordons that this package made.
+// UncordonAnyOwner undoes only cordons that this package made.
 func TestUncordonForAnyOwner(t *testing.T) {
 	for mark, want := range map[string]string{"": "", "somebody": "", " 3": "", "r-2 7": "r-2", "root@ncn-m001 pid 7 0": "root@ncn-m001 pid 7"} {
 		c := newStubAPI()
@@ -112,12 +112,12 @@ func TestUncordonForAnyOwner(t *testing.T) {
 			n.Annotations = map[string]string{markName: mark}
 		}
 		require.Equal(t, want, kube.CordonedBy(*n), mark)
-		require.NoError(t, runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.AnyOwner()) }))
+		require.NoError(t, runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.UncordonAnyOwner()) }))
 		require.Equal(t, want == "", c.getNode(here).Unschedulable, mark)
 	}
 	c := newStubAPI()
 	c.nodes[here].Unschedulable, c.nodes[here].Annotations = true, map[string]string{markName: "r-1 2"}
-	err := runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.AnyOwner()) })
+	err := runAsStep(t, func(ctx context.Context) error { return kube.Uncordon(ctx, c, here, kube.UncordonAnyOwner()) })
 	require.ErrorIs(t, err, lifecycle.Conflict, "a later driver of the run has precedence")
 }
 
@@ -207,7 +207,7 @@ func TestUnavailableNodes(t *testing.T) {
 	c.nodes["ncn-w003"].Unschedulable = true
 	c.nodes["ncn-w004"].Conditions = readyCondition("Unknown")
 	c.nodes["ncn-w005"].Unschedulable, c.nodes["ncn-w005"].Conditions = true, nil
-	got, err := kube.UnavailableNodes(c)(t.Context())
+	got, err := kube.NewOutageLister(c)(t.Context())
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff([]lifecycle.Outage{
 		{Host: "ncn-w002", By: "the night shift", Reason: "cordoned"},
@@ -216,9 +216,9 @@ func TestUnavailableNodes(t *testing.T) {
 		{Host: "ncn-w005", By: "an administrator", Reason: "cordoned; the Ready condition is missing"},
 	}, got))
 	c.before = unavailableError
-	_, err = kube.UnavailableNodes(c)(t.Context())
+	_, err = kube.NewOutageLister(c)(t.Context())
 	require.ErrorIs(t, err, lifecycle.Unavailable)
-	_, err = kube.UnavailableNodes(nil)(t.Context())
+	_, err = kube.NewOutageLister(nil)(t.Context())
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 

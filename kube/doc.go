@@ -3,7 +3,7 @@
 //
 //	api := kubeclient.New(clientset) // or the fake of package fakes
 //
-//	p, err := kube.Predict(ctx, api, "ncn-w001") // read-only
+//	p, err := kube.PredictDrain(ctx, api, "ncn-w001") // read-only
 //	for _, f := range p.BlockedPods() {
 //		log.Printf("%s will wait: %s", f.Pod, f.Reason)
 //	}
@@ -63,9 +63,9 @@
 // # Overview
 //
 // [AttachedVolumes] tells whether a drained node still holds volumes, and [LastHeartbeat] whether
-// its kubelet reports. [Lock] excludes other processes that maintain the same cluster.
+// its kubelet reports. [TryLock] excludes other processes that maintain the same cluster.
 //
-// [SnapshotNode], [RemoveNode], [Rejoin] and [HasRejoined] are for nodes that are rebuilt. [WaitReady] waits for a node, and
-// [UnavailableNodes] lists the cordoned and unready nodes for a rollout. [API] is the interface to the cluster: package kube/kubeclient implements it for real clusters, package
+// [SnapshotNode], [RemoveNode], [AwaitAndRestoreNode] and [HasRejoined] are for nodes that are rebuilt. [WaitReady] waits for a node, and
+// [NewOutageLister] lists the cordoned and unready nodes for a rollout. [API] is the interface to the cluster: package kube/kubeclient implements it for real clusters, package
 // fakes in memory, and package kube/kubetest tests implementations. All functions are safe for concurrent use.
 package kube

@@ -13,7 +13,7 @@ import (
 // same time. Each eviction sends to the channel before it starts, and receives when it ends; the channel's capacity is the limit.
 // A nil channel means no limit.
 type Limiter interface {
-	Slots() chan struct{}
+	EvictionSemaphore() chan struct{}
 }
 
 // Drain cordons a node, evicts its pods, and waits until they are gone. The package documentation lists what happens to which
@@ -30,7 +30,7 @@ type Limiter interface {
 // left, and why.
 func Drain(ctx context.Context, api API, node string, opts ...Option) error {
 	const op = "kube.Drain"
-	if err := validateArgs(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
@@ -80,7 +80,7 @@ func newDrainer(api API, node string, o options) *drainer {
 		pods: map[string]*podEviction{}, skipped: map[string]bool{}, budgets: map[string]budgetList{},
 	}
 	if l, ok := api.(Limiter); ok {
-		d.slots = l.Slots()
+		d.slots = l.EvictionSemaphore()
 	}
 	if d.slots == nil {
 		d.slots = make(chan struct{}, o.workers)
@@ -95,11 +95,11 @@ func (d *drainer) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.watch = d.startWatch(ctx, version)
+	d.watch = d.startPodWatch(ctx, version)
 	err = d.evictUntilEmpty(ctx)
 	d.reportProgress(ctx)
 	cancel()
-	d.stopWatch()
+	d.stopPodWatch()
 	for ; d.inFlight > 0; d.inFlight-- {
 		<-d.results
 	}
@@ -144,7 +144,7 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 	defer ticker.Stop()
 	for {
 		if ctx.Err() != nil {
-			return d.stuckError(ctx)
+			return d.remainingPodsError(ctx)
 		}
 		if empty, err := d.relistIfDue(ctx); empty || err != nil {
 			return err
@@ -167,7 +167,7 @@ func (d *drainer) evictUntilEmpty(ctx context.Context) error {
 		case e := <-d.watch.doneChan():
 			err = d.handleWatchEnd(ctx, e)
 		case <-ticker.C:
-			d.pollClusterState(ctx)
+			d.recheckBlockersAndReport(ctx)
 		case <-ctx.Done():
 		}
 		if err != nil {
@@ -197,7 +197,7 @@ func (d *drainer) handlePendingEvent(ctx context.Context, tick <-chan time.Time)
 	}
 	select {
 	case <-tick:
-		d.pollClusterState(ctx)
+		d.recheckBlockersAndReport(ctx)
 		return true, nil
 	default:
 		return false, nil

@@ -118,7 +118,7 @@ func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 				if row.opt != nil {
 					opts = append(opts, row.opt)
 				}
-				p, err := kube.Predict(t.Context(), c, here, opts...)
+				p, err := kube.PredictDrain(t.Context(), c, here, opts...)
 				require.NoError(t, err)
 				require.Len(t, p.Pods, 1)
 				require.Equal(t, row.want, p.Pods[0].Action)
@@ -127,7 +127,7 @@ func TestDrainClassifiesPodsLikeKubectl(t *testing.T) {
 				}
 				err = kube.Drain(t.Context(), c, here, opts...)
 				require.Equal(t, row.want == refuse, errors.Is(err, lifecycle.Precondition), "%v", err)
-				require.Equal(t, row.want == refuse, p.Err() != nil)
+				require.Equal(t, row.want == refuse, p.RefusalError() != nil)
 				require.Equal(t, row.want == evict, c.countCalls("evict") == 1)
 				require.Equal(t, row.want == evict || row.want == wait, len(c.remainingPodNames()) == 0)
 				require.Equal(t, row.want != refuse, c.getNode(here).Unschedulable)
@@ -163,7 +163,7 @@ func TestInvalidBeforeAnyEffect(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newStubAPI().addPods(newWebPods(1)...)
 			require.ErrorIs(t, kube.Drain(t.Context(), c, here, kube.WithPolicy(p)), lifecycle.Invalid)
-			_, err := kube.Predict(t.Context(), c, here, kube.WithPolicy(p))
+			_, err := kube.PredictDrain(t.Context(), c, here, kube.WithPolicy(p))
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.Empty(t, c.calls)
 		})
@@ -374,7 +374,7 @@ func TestServerWithAnOlderState(t *testing.T) {
 			c.withLock(func() { c.pods, c.version, c.history = then, version, nil })
 			c.closeWatches()
 		})
-		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithWorkers(10)))
+		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithMaxParallelEvictions(10)))
 		require.Empty(t, c.remainingPodNames())
 		require.Greater(t, c.countCalls("evict"), 20)
 		assertCordoned(t, c, true)
@@ -713,7 +713,7 @@ func TestDaemonThatFailsMeanwhile(t *testing.T) {
 		})
 		require.NoError(t, kube.Drain(t.Context(), c, here))
 		require.Equal(t, []string{"kube-system/agent"}, c.remainingPodNames())
-		p, err := kube.Predict(t.Context(), c, here)
+		p, err := kube.PredictDrain(t.Context(), c, here)
 		require.NoError(t, err)
 		require.Empty(t, p.RemainingPods())
 	})
@@ -744,10 +744,10 @@ func TestPodThatToleratesTheCordon(t *testing.T) {
 		require.Equal(t, time.Second, time.Since(began))
 		require.Equal(t, 1, c.countCalls("evict net/"))
 		require.Len(t, c.remainingPodNames(), 1)
-		p, err := kube.Predict(t.Context(), c, here)
+		p, err := kube.PredictDrain(t.Context(), c, here)
 		require.NoError(t, err)
 		require.Empty(t, p.RemainingPods())
-		require.False(t, p.IsEmpty(), "the next drain evicts it once, too")
+		require.False(t, p.IsNodeDrained(), "the next drain evicts it once, too")
 	})
 }
 
@@ -756,7 +756,7 @@ func TestFiveHundredPods(t *testing.T) {
 		c := newStubAPI().addPods(newWebPods(500)...)
 		c.latency = 100 * time.Millisecond
 		began := time.Now()
-		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithWorkers(100)))
+		require.NoError(t, kube.Drain(t.Context(), c, here, kube.WithMaxParallelEvictions(100)))
 		require.Empty(t, c.remainingPodNames())
 		require.Equal(t, 100, c.most)
 		require.Equal(t, 1500*time.Millisecond, time.Since(began))

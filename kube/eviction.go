@@ -62,7 +62,7 @@ func (d *drainer) trackPod(p Pod) {
 		return
 	}
 	if t := d.pods[p.UID]; t != nil {
-		t.updatePod(p)
+		t.applyPodChange(p)
 		return
 	}
 	fate, why := d.policy.classifyPod(p)
@@ -77,12 +77,12 @@ func (d *drainer) trackPod(p Pod) {
 	if fate == BehaviorRefuse {
 		t.state, t.lastErr = stateRefused, errors.New(why)
 	}
-	t.updatePod(p)
+	t.applyPodChange(p)
 	d.pods[p.UID], d.order, d.total = t, append(d.order, t), d.total+1
 }
 
-// updatePod records a change. A waiting pod is tried again at once, because the change may have removed the obstacle.
-func (t *podEviction) updatePod(p Pod) {
+// applyPodChange records a change. A waiting pod is tried again at once, because the change may have removed the obstacle.
+func (t *podEviction) applyPodChange(p Pod) {
 	changed := t.pod.Version != p.Version
 	t.pod = p
 	t.terminating = t.terminating && !p.Deleting.IsZero() // a server that was restored from a backup may not know of the deletion
@@ -113,7 +113,7 @@ func (d *drainer) untrackPod(uid string) {
 
 // startEviction evicts or deletes a pod, in a goroutine that holds a slot.
 func (d *drainer) startEviction(ctx context.Context, t *podEviction) {
-	ref, grace, way, proven := t.pod.Ref(), d.policy.gracePeriod(), t.method, d.provenAt
+	ref, grace, way, proven := t.pod.Ref(), d.policy.gracePeriodOverride(), t.method, d.provenAt
 	t.state, t.tries = stateInFlight, t.tries+1
 	d.inFlight++
 	go func() {
@@ -175,7 +175,7 @@ func (d *drainer) applyEvictionResult(t *podEviction, r evictionResult) error {
 		t.state, t.lastErr = stateMaybeGone, r.err
 	case errors.As(r.err, &blocked):
 		d.handleBlockedEviction(t, blocked)
-	case isPermanent(r.err):
+	case isAuthOrInvalidError(r.err):
 		return r.err
 	default:
 		t.scheduleRetry(r.err, d.retryDelay(t.tries))

@@ -57,10 +57,10 @@ func ExampleWithPolicy() {
 	// Output: <nil> [kube-system/agent]
 }
 
-func ExamplePredict() {
+func ExamplePredictDrain() {
 	api := newExampleCluster()
 	api.budgets = []kube.Budget{newTestBudget("db", "db", 0, 1, 1, 1)}
-	p, err := kube.Predict(context.Background(), api, "ncn-w001")
+	p, err := kube.PredictDrain(context.Background(), api, "ncn-w001")
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -94,7 +94,7 @@ func ExampleUncordon() {
 }
 
 // A node is removed, rebuilt, and gets its labels, annotations and taints back.
-func ExampleRejoin() {
+func ExampleAwaitAndRestoreNode() {
 	ctx, api := context.Background(), newExampleCluster()
 	api.nodes["ncn-w001"].Labels = map[string]string{"rack": "x3000"}
 
@@ -107,7 +107,7 @@ func ExampleRejoin() {
 	}
 	registerNode(api, "True") // meanwhile the machine is wiped, boots, and joins
 	if err == nil {
-		err = kube.Rejoin(ctx, api, memory)
+		err = kube.AwaitAndRestoreNode(ctx, api, memory)
 	}
 	ok, _, _ := kube.HasRejoined(ctx, api, memory)
 	fmt.Println(err, ok, api.getNode("ncn-w001").Labels["rack"])
@@ -130,10 +130,10 @@ func ExampleWaitReady() {
 	// Output: <nil>
 }
 
-func ExampleUnavailableNodes() {
+func ExampleNewOutageLister() {
 	api := newExampleCluster()
 	api.nodes["ncn-w002"].Unschedulable = true
-	rollout := rollout.Rollout{Unavailable: kube.UnavailableNodes(api)}
+	rollout := rollout.Rollout{Unavailable: kube.NewOutageLister(api)}
 	out, err := rollout.Unavailable(context.Background())
 	fmt.Println(out, err)
 	// Output: [ncn-w002 (cordoned by an administrator)] <nil>

@@ -36,14 +36,14 @@ func (p Policy) classifyPod(pod Pod) (DrainBehavior, string) {
 	case pod.IsFinished():
 		return BehaviorEvict, "it has finished"
 	}
-	if why := p.refusalReason(pod); why != "" {
+	if why := p.evictionRefusalReason(pod); why != "" {
 		return BehaviorRefuse, why
 	}
 	return BehaviorEvict, ""
 }
 
-// refusalReason returns why a running pod must not be evicted, and what to do next, or "".
-func (p Policy) refusalReason(pod Pod) string {
+// evictionRefusalReason returns why a running pod must not be evicted, and what to do next, or "".
+func (p Policy) evictionRefusalReason(pod Pod) string {
 	var why []string
 	if len(pod.EmptyDirs) > 0 && !p.EmptyDir {
 		why = append(why, fmt.Sprintf("the data of its emptyDir volumes (%s) would be lost: allow that with the policy's emptyDir", strings.Join(pod.EmptyDirs, ", ")))
@@ -63,10 +63,10 @@ func wouldReturnAfterEviction(pod Pod, on Node) bool {
 	return isDaemonSetPod(pod) || pod.ToleratesCordon && !on.CordonedAt.IsZero() && !pod.Created.Before(on.CordonedAt)
 }
 
-// isStranded reports whether [SkipStrandedPods] applies to the pod. The zero Node is a deleted one.
-func (o options) isStranded(pod Pod, on Node) bool {
+// shouldSkipStrandedPod reports whether [SkipStrandedPods] applies to the pod. The zero Node is a deleted one.
+func (o options) shouldSkipStrandedPod(pod Pod, on Node) bool {
 	grace := pod.GracePeriod
-	if g := o.policy.gracePeriod(); g != nil {
+	if g := o.policy.gracePeriodOverride(); g != nil {
 		grace = *g
 	}
 	if !o.skipStranded || pod.Deleting.IsZero() || time.Since(pod.Deleting) <= grace {

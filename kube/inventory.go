@@ -22,7 +22,7 @@ type Inventory struct {
 // Node returns the node of that name, or a NotFound error.
 func (i Inventory) Node(ctx context.Context, name string) (lifecycle.Node, error) {
 	const op = "kube.Inventory.Node"
-	if err := validateArgs(op, i.API, name); err != nil {
+	if err := validateAPIAndNodeName(op, i.API, name); err != nil {
 		return lifecycle.Node{}, err
 	}
 	n, err := i.API.Node(ctx, name)

@@ -10,7 +10,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// LockNamespace is the namespace of the Leases that [Lock] creates.
+// LockNamespace is the namespace of the Leases that [TryLock] creates.
 const LockNamespace = "kube-system"
 
 const lockNodeAnnotation = "lifecycle.ncnkit.io/node"
@@ -18,7 +18,7 @@ const lockNodeAnnotation = "lifecycle.ncnkit.io/node"
 // LockHolder tells who holds a lock, and for which node. The zero LockHolder means unlocked.
 type LockHolder struct{ Owner, Node string }
 
-// Lock tries once to take the named lock for h, and returns the holder afterwards: h on success,
+// TryLock tries once to take the named lock for h, and returns the holder afterwards: h on success,
 // also if h held the lock before. A lock of another holder is not an error.
 //
 // The lock is a Lease in [LockNamespace]. It never expires, because a node stays down when the
@@ -27,21 +27,21 @@ type LockHolder struct{ Owner, Node string }
 // Errors: Invalid without a name or an owner; Unknown when the answer was lost and the request may
 // still take effect; Unavailable when the lock has just changed hands; and those of the API.
 // Calling Lock again is safe.
-func Lock(ctx context.Context, api API, name string, h LockHolder) (LockHolder, error) {
-	const op = "kube.Lock"
+func TryLock(ctx context.Context, api API, name string, h LockHolder) (LockHolder, error) {
+	const op = "kube.TryLock"
 	if h.Owner == "" {
 		return LockHolder{}, lifecycle.Errorf(lifecycle.Invalid, op, h.Node, "the lock's owner is empty: set one")
 	}
-	holder, _, err := readLock(ctx, api, name)
+	holder, _, err := readLockLease(ctx, api, name)
 	if err != nil || holder.Owner != "" {
 		return holder, lifecycle.Wrap(err, op, h.Node)
 	}
-	createErr := createLock(ctx, api, name, h)
+	createErr := createLockLease(ctx, api, name, h)
 	kind := lifecycle.KindOf(createErr)
 	if createErr != nil && kind != lifecycle.Conflict && kind != lifecycle.Unknown {
 		return LockHolder{}, lifecycle.Wrap(createErr, op, h.Node)
 	}
-	holder, _, err = readLock(ctx, api, name)
+	holder, _, err = readLockLease(ctx, api, name)
 	switch {
 	case holder.Owner != "":
 	case kind == lifecycle.Unknown:
@@ -52,11 +52,11 @@ func Lock(ctx context.Context, api API, name string, h LockHolder) (LockHolder, 
 	return holder, lifecycle.Wrap(err, op, h.Node)
 }
 
-// LockedBy returns the holder of the named lock, or the zero LockHolder if the lock is free.
+// ReadLockHolder returns the holder of the named lock, or the zero LockHolder if the lock is free.
 // Errors: Invalid without a name, and those of the API.
-func LockedBy(ctx context.Context, api Objects, name string) (LockHolder, error) {
-	holder, _, err := readLock(ctx, api, name)
-	return holder, lifecycle.WrapOp(err, "kube.LockedBy")
+func ReadLockHolder(ctx context.Context, api Objects, name string) (LockHolder, error) {
+	holder, _, err := readLockLease(ctx, api, name)
+	return holder, lifecycle.WrapOp(err, "kube.ReadLockHolder")
 }
 
 // Unlock releases the named lock if owner holds it, and verifies the result. Unlock changes nothing
@@ -66,14 +66,14 @@ func LockedBy(ctx context.Context, api Objects, name string) (LockHolder, error)
 // the API. Calling Unlock again is safe.
 func Unlock(ctx context.Context, api API, name, owner string) error {
 	const op = "kube.Unlock"
-	holder, uid, err := readLock(ctx, api, name)
+	holder, uid, err := readLockLease(ctx, api, name)
 	if err != nil || uid == "" || holder.Owner != owner {
 		return lifecycle.WrapOp(err, op)
 	}
 	_, deleteErr := callWithTimeout(ctx, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, api.DeleteObject(ctx, leaseQuery(LockNamespace, name), uid)
 	})
-	_, current, err := readLock(ctx, api, name)
+	_, current, err := readLockLease(ctx, api, name)
 	if err == nil && current == uid {
 		err = cmp.Or[error](deleteErr,
 			lifecycle.Unavailable.Errorf("lock %s still exists after its deletion: try again", name))
@@ -81,7 +81,7 @@ func Unlock(ctx context.Context, api API, name, owner string) error {
 	return lifecycle.Wrap(err, op, holder.Node)
 }
 
-func createLock(ctx context.Context, api ObjectWriter, name string, h LockHolder) error {
+func createLockLease(ctx context.Context, api ObjectWriter, name string, h LockHolder) error {
 	manifest, err := json.Marshal(map[string]any{
 		"apiVersion": "coordination.k8s.io/v1",
 		"kind":       "Lease",
@@ -96,8 +96,8 @@ func createLock(ctx context.Context, api ObjectWriter, name string, h LockHolder
 	return api.CreateObject(ctx, leaseQuery(LockNamespace, name), manifest)
 }
 
-// readLock returns zero values if the lock is free. A Lease without a holder counts as locked.
-func readLock(ctx context.Context, api Objects, name string) (holder LockHolder, uid string, err error) {
+// readLockLease returns zero values if the lock is free. A Lease without a holder counts as locked.
+func readLockLease(ctx context.Context, api Objects, name string) (holder LockHolder, uid string, err error) {
 	if api == nil || name == "" {
 		return holder, "", lifecycle.Invalid.Errorf("a lock needs a kube.API and a name: set both")
 	}
@@ -115,7 +115,7 @@ func readLock(ctx context.Context, api Objects, name string) (holder LockHolder,
 // Errors: NotFound if the node has no heartbeat, and those of the API.
 func LastHeartbeat(ctx context.Context, api Objects, node string) (time.Time, error) {
 	const op = "kube.LastHeartbeat"
-	if err := validateArgs(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
 		return time.Time{}, err
 	}
 	_, spec, err := readLease(ctx, api, "kube-node-lease", node)

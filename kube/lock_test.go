@@ -23,12 +23,12 @@ func TestLockSurvivesLostAnswersAndTime(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, w *fakes.Cluster) {
 		ctx, api, first := t.Context(), w.Kube(), kube.LockHolder{Owner: "run-1", Node: here}
 		w.Fail(fakes.KubeCreateObject.On(""), lifecycle.Unknown)
-		_, err := kube.Lock(ctx, api, "masters", first)
+		_, err := kube.TryLock(ctx, api, "masters", first)
 		require.ErrorIs(t, err, lifecycle.Unknown)
 
 		w.LoseReply(fakes.KubeCreateObject.On(""))
 		for _, asking := range []kube.LockHolder{first, {Owner: "run-2"}, first} {
-			holder, err := kube.Lock(ctx, api, "masters", asking)
+			holder, err := kube.TryLock(ctx, api, "masters", asking)
 			require.NoError(t, err)
 			require.Equal(t, first, holder)
 			time.Sleep(24 * time.Hour)
@@ -58,7 +58,7 @@ func TestLateUnlockKeepsTheNextHolder(t *testing.T) {
 	withFakeCluster(t, func(t *testing.T, w *fakes.Cluster) {
 		ctx, api := t.Context(), w.Kube()
 		lock := func(owner string) string {
-			holder, err := kube.Lock(ctx, api, "masters", kube.LockHolder{Owner: owner})
+			holder, err := kube.TryLock(ctx, api, "masters", kube.LockHolder{Owner: owner})
 			require.NoError(t, err)
 			return holder.Owner
 		}
@@ -133,9 +133,9 @@ func TestSkipStrandedPods(t *testing.T) {
 		began := time.Now()
 		require.NoError(t, kube.Drain(ctx, api, here, kube.SkipStrandedPods()))
 		require.InDelta(t, slow.GracePeriod, time.Since(began), float64(5*time.Second))
-		p, err := kube.Predict(ctx, api, here, kube.SkipStrandedPods())
+		p, err := kube.PredictDrain(ctx, api, here, kube.SkipStrandedPods())
 		require.NoError(t, err)
-		require.True(t, p.IsEmpty())
+		require.True(t, p.IsNodeDrained())
 		require.ErrorIs(t, kube.Drain(ctx, api, here), lifecycle.Timeout, "the objects are kept")
 	})
 }

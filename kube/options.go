@@ -60,7 +60,7 @@ func newOptions(ctx context.Context, opts []Option, timeout time.Duration) optio
 // lose data are refused.
 func WithPolicy(p Policy) Option { return func(o *options) { o.policy = p } }
 
-// WithTimeout sets the deadline of the whole call. Default: 15 minutes for [Drain], [Rejoin] and [WaitReady], one minute for the
+// WithTimeout sets the deadline of the whole call. Default: 15 minutes for [Drain], [AwaitAndRestoreNode] and [WaitReady], one minute for the
 // others. Values of 0 or less are ignored.
 func WithTimeout(d time.Duration) Option {
 	return func(o *options) {
@@ -80,9 +80,9 @@ func WithPollInterval(d time.Duration) Option {
 	}
 }
 
-// WithWorkers sets how many evictions of one [Drain] run at once. Default: 100; a real server needs about 100 ms for each. Values
+// WithMaxParallelEvictions sets how many evictions of one [Drain] run at once. Default: 100; a real server needs about 100 ms for each. Values
 // of 0 or less are ignored.
-func WithWorkers(n int) Option {
+func WithMaxParallelEvictions(n int) Option {
 	return func(o *options) {
 		if n > 0 {
 			o.workers = n
@@ -108,17 +108,17 @@ func WithPowerOffProof(off func(context.Context) (bool, error)) Option {
 	return func(o *options) { o.proof = off }
 }
 
-// SkipStrandedPods makes [Drain], [Predict] and [AttachedVolumes] ignore stranded pods, like
+// SkipStrandedPods makes [Drain], [PredictDrain] and [AttachedVolumes] ignore stranded pods, like
 // kubectl drain --skip-wait-for-delete-timeout. A pod is stranded when its deletion was accepted,
 // its grace period is over, and its kubelet has stopped reporting (Ready is Unknown, or the Node is
 // gone). The pod's object is kept, because its containers may still run. Default: wait.
 func SkipStrandedPods() Option { return func(o *options) { o.skipStranded = true } }
 
-// AnyOwner makes [Uncordon] undo a cordon that [Cordon] recorded for any owner. Use AnyOwner when an operator requests the uncordon. A cordon without a recorded owner belongs to an administrator, and is kept.
-func AnyOwner() Option { return func(o *options) { o.anyOwner = true } }
+// UncordonAnyOwner makes [Uncordon] undo a cordon that [Cordon] recorded for any owner. Use UncordonAnyOwner when an operator requests the uncordon. A cordon without a recorded owner belongs to an administrator, and is kept.
+func UncordonAnyOwner() Option { return func(o *options) { o.anyOwner = true } }
 
-// validateArgs rejects a nil API and a node name that is not a DNS subdomain.
-func validateArgs(op string, api any, node string) error {
+// validateAPIAndNodeName rejects a nil API and a node name that is not a DNS subdomain.
+func validateAPIAndNodeName(op string, api any, node string) error {
 	if api == nil {
 		return lifecycle.Errorf(lifecycle.Invalid, op, node, "the kube.API is nil: set one, such as kubeclient.New(…)")
 	}

@@ -47,8 +47,8 @@ func (p Policy) ruleForNamespace(namespace string) Rule {
 	return p.Default
 }
 
-// gracePeriod returns the grace period for all pods, or nil if each pod keeps its own.
-func (p Policy) gracePeriod() *time.Duration {
+// gracePeriodOverride returns the grace period for all pods, or nil if each pod keeps its own.
+func (p Policy) gracePeriodOverride() *time.Duration {
 	if p.GraceSeconds == nil {
 		return nil
 	}

@@ -39,8 +39,8 @@ func (p *Prediction) RefusedPods() []PodForecast {
 	return p.filterPods(func(f PodForecast) bool { return f.Action == BehaviorRefuse })
 }
 
-// IsEmpty reports whether no pod is left for a drain to evict or to wait for.
-func (p *Prediction) IsEmpty() bool {
+// IsNodeDrained reports whether no pod is left for a drain to evict or to wait for.
+func (p *Prediction) IsNodeDrained() bool {
 	return len(p.filterPods(func(f PodForecast) bool { return f.Action != BehaviorSkip })) == 0
 }
 
@@ -53,15 +53,15 @@ func (p *Prediction) filterPods(f func(PodForecast) bool) []PodForecast {
 	return slices.DeleteFunc(slices.Clone(p.Pods), func(x PodForecast) bool { return !f(x) })
 }
 
-// Err returns the error with which [Drain] would refuse the node now, of kind Precondition, or nil.
-func (p *Prediction) Err() error {
+// RefusalError returns the error with which [Drain] would refuse the node now, of kind Precondition, or nil.
+func (p *Prediction) RefusalError() error {
 	if list := p.RefusedPods(); len(list) > 0 {
-		return lifecycle.Wrap(refusedPodsError(list), "kube.Predict", p.Node)
+		return lifecycle.Wrap(refusedPodsError(list), "kube.PredictDrain", p.Node)
 	}
 	return nil
 }
 
-// Predict tells what [Drain] would do with each pod of a node: which pods would be refused, which would have to wait for their
+// PredictDrain tells what [Drain] would do with each pod of a node: which pods would be refused, which would have to wait for their
 // disruption budgets, and which would lose local data. Predict only reads. Options: [WithPolicy], [WithTimeout], [WithPollInterval],
 // [SkipStrandedPods].
 //
@@ -70,9 +70,9 @@ func (p *Prediction) Err() error {
 //
 // Errors: Invalid for an invalid policy, NotFound for an unknown node, Timeout when the server could not be reached, and those of
 // the API.
-func Predict(ctx context.Context, api API, node string, opts ...Option) (*Prediction, error) {
-	const op = "kube.Predict"
-	if err := validateArgs(op, api, node); err != nil {
+func PredictDrain(ctx context.Context, api API, node string, opts ...Option) (*Prediction, error) {
+	const op = "kube.PredictDrain"
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
 		return nil, err
 	}
 	o := newOptions(ctx, opts, shortTimeout)
@@ -105,7 +105,7 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 	for _, pod := range pods {
 		f := PodForecast{Pod: pod.Ref(), Owner: controllerName(pod)}
 		f.Action, f.Reason = o.policy.classifyPod(pod)
-		if f.Action == BehaviorWait && o.isStranded(pod, n) {
+		if f.Action == BehaviorWait && o.shouldSkipStrandedPod(pod, n) {
 			f.Action, f.Reason = BehaviorSkip, "its grace period is over, and its kubelet has stopped reporting"
 		}
 		if f.WouldReturn = f.Action != BehaviorSkip && wouldReturnAfterEviction(pod, n); f.WouldReturn && f.Reason == "" {
@@ -116,11 +116,11 @@ func predictDrain(ctx context.Context, api API, node string, o options) (*Predic
 		}
 		p.Pods = append(p.Pods, f)
 	}
-	return p, p.applyBudgets(ctx, api, pods, o)
+	return p, p.markBudgetBlockedPods(ctx, api, pods, o)
 }
 
-// applyBudgets marks the pods whose eviction the disruption budgets would block.
-func (p *Prediction) applyBudgets(ctx context.Context, api Pods, pods []Pod, o options) error {
+// markBudgetBlockedPods marks the pods whose eviction the disruption budgets would block.
+func (p *Prediction) markBudgetBlockedPods(ctx context.Context, api Pods, pods []Pod, o options) error {
 	budgets := map[string][]Budget{} // by namespace
 	cover := make([][]Budget, len(pods))
 	wants := map[string]int{} // by namespace/name of the budget: disruptions
@@ -138,26 +138,26 @@ func (p *Prediction) applyBudgets(ctx context.Context, api Pods, pods []Pod, o o
 		}
 		cover[i] = budgetsForPod(budgets[ns], pod)
 		for _, b := range cover[i] {
-			if b.consumesDisruption(pod) {
+			if b.evictionCountsAgainstBudget(pod) {
 				wants[ns+"/"+b.Name]++
 			}
 		}
 	}
 	for i, pod := range pods {
-		p.Pods[i].applyBudgets(pod, cover[i], wants, o.policy)
+		p.Pods[i].markIfBudgetBlocked(pod, cover[i], wants, o.policy)
 	}
 	return nil
 }
 
-func (f *PodForecast) applyBudgets(pod Pod, cover []Budget, wants map[string]int, policy Policy) {
+func (f *PodForecast) markIfBudgetBlocked(pod Pod, cover []Budget, wants map[string]int, policy Policy) {
 	f.Budgets = toBudgetStatuses(cover)
 	if f.Action != BehaviorEvict {
 		return
 	}
 	switch {
 	case len(cover) > 1:
-		f.Blocked, f.Reason = true, describeOverlap(f.Budgets)
-	case len(cover) == 1 && cover[0].consumesDisruption(pod):
+		f.Blocked, f.Reason = true, describeOverlappingBudgets(f.Budgets)
+	case len(cover) == 1 && cover[0].evictionCountsAgainstBudget(pod):
 		if n := wants[pod.Namespace+"/"+cover[0].Name]; cover[0].Allowed < n {
 			f.Blocked, f.Reason = true, f.Budgets[0].describeWithAdvice()
 			if n > 1 {

@@ -23,7 +23,7 @@ func TestPredict(t *testing.T) {
 	c.budgets = []kube.Budget{newTestBudget("db", "db", 1, 3, 2, 3), newTestBudget("other", "x", 0, 1, 1, 1)}
 	require.NoError(t, kube.Cordon(t.Context(), c, here, kube.WithOwner("r-9")))
 	c.calls = nil
-	got, err := kube.Predict(t.Context(), c, here, kube.WithPolicy(kube.Policy{EmptyDir: true}))
+	got, err := kube.PredictDrain(t.Context(), c, here, kube.WithPolicy(kube.Policy{EmptyDir: true}))
 	require.NoError(t, err)
 	db := []kube.BudgetStatus{{Name: "db", Allowed: 1, Healthy: 3, Desired: 2, Expected: 3}}
 	ref := func(name string) kube.PodRef { return newTestPod(name, "").Ref() }
@@ -41,8 +41,8 @@ func TestPredict(t *testing.T) {
 	require.Empty(t, cmp.Diff([]string{"node ncn-w001", "pods ncn-w001", "budgets shop"}, c.calls))
 	require.Len(t, got.BlockedPods(), 2)
 	require.Len(t, got.RefusedPods(), 1)
-	require.ErrorIs(t, got.Err(), lifecycle.Precondition)
-	require.ErrorContains(t, got.Err(), "shop/lone: it has no controller")
+	require.ErrorIs(t, got.RefusalError(), lifecycle.Precondition)
+	require.ErrorContains(t, got.RefusalError(), "shop/lone: it has no controller")
 }
 
 func TestPredictBudgets(t *testing.T) {
@@ -92,7 +92,7 @@ func TestPredictBudgets(t *testing.T) {
 			}
 			c := newStubAPI().addPods(p)
 			c.budgets = row.budgets
-			got, err := kube.Predict(t.Context(), c, here, withNamespaceRules(row.rules))
+			got, err := kube.PredictDrain(t.Context(), c, here, withNamespaceRules(row.rules))
 			require.NoError(t, err)
 			f := got.Pods[0]
 			require.Equal(t, row.blocked, f.Blocked, f.Reason)
@@ -102,7 +102,7 @@ func TestPredictBudgets(t *testing.T) {
 				require.NotEmpty(t, f.Reason)
 				require.Equal(t, row.never, f.Budgets[0].NeverAllows)
 			}
-			require.NoError(t, got.Err())
+			require.NoError(t, got.RefusalError())
 			assertNoWrites(t, c)
 		})
 	}
@@ -110,13 +110,13 @@ func TestPredictBudgets(t *testing.T) {
 
 func TestPredictErrors(t *testing.T) {
 	runInSynctest(t, func(t *testing.T) {
-		_, err := kube.Predict(t.Context(), nil, here)
+		_, err := kube.PredictDrain(t.Context(), nil, here)
 		require.ErrorIs(t, err, lifecycle.Invalid)
-		_, err = kube.Predict(t.Context(), newStubAPI(), "ncn-w009")
+		_, err = kube.PredictDrain(t.Context(), newStubAPI(), "ncn-w009")
 		require.ErrorIs(t, err, lifecycle.NotFound)
 		c := newStubAPI().addPods(newWebPods(1)...)
 		c.before = failOnVerb("budgets", unavailableError("budgets", "shop"))
-		_, err = kube.Predict(t.Context(), c, here, kube.WithTimeout(time.Minute))
+		_, err = kube.PredictDrain(t.Context(), c, here, kube.WithTimeout(time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 	})
 }

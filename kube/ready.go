@@ -14,7 +14,7 @@ import (
 // Errors: Timeout with the last observation, and those of the API.
 func WaitReady(ctx context.Context, api Nodes, node string, opts ...Option) error {
 	const op = "kube.WaitReady"
-	if err := validateArgs(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)

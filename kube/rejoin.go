@@ -10,10 +10,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// HasRejoined reports whether the node has registered again, is ready, and has everything that [Rejoin] restores from m. If not, why gives the reason. If m has a UID, the new Node must have a different one.
+// HasRejoined reports whether the node has registered again, is ready, and has everything that [AwaitAndRestoreNode] restores from m. If not, why gives the reason. If m has a UID, the new Node must have a different one.
 func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why string, err error) {
 	const op = "kube.HasRejoined"
-	if err := validateArgs(op, api, m.Node); err != nil {
+	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
 		return false, "", err
 	}
 	n, why, err := findRejoinedNode(ctx, api, m)
@@ -27,16 +27,16 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 	return ok, why, nil
 }
 
-// Rejoin waits until the node has registered again, restores the snapshot m, and waits until the node is ready. Options: [WithTimeout], [WithPollInterval].
+// AwaitAndRestoreNode waits until the node has registered again, restores the snapshot m, and waits until the node is ready. Options: [WithTimeout], [WithPollInterval].
 //
 // Rejoin restores missing labels and taints, and another owner's cordon, as soon as the node registers, so that no pod starts on a node that should not run it. Missing annotations are restored once the node is ready. Rejoin does not restore taints that the control plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which network plugins, volume plugins and kubeadm record their own state. The new Node keeps its own labels, annotations and taints.
 //
 // If m has no UID, no Node was removed, and Rejoin accepts any registration.
 //
 // Errors: Timeout with the last observed state, and those of the API.
-func Rejoin(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
-	const op = "kube.Rejoin"
-	if err := validateArgs(op, api, m.Node); err != nil {
+func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
+	const op = "kube.AwaitAndRestoreNode"
+	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
 		return err
 	}
 	o := newOptions(ctx, opts, defaultTimeout)
@@ -64,7 +64,7 @@ func Rejoin(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error 
 func restoreNodeMetadata(ctx context.Context, api Nodes, m NodeSnapshot, o options) (Node, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return updateNode(ctx, api, m.Node, o, func(n Node) (*NodePatch, error) {
+	return patchNodeWithRetry(ctx, api, m.Node, o, func(n Node) (*NodePatch, error) {
 		if n.UID == m.UID {
 			return nil, lifecycle.Unavailable.Errorf(reasonOldNodeExists)
 		}
@@ -149,13 +149,13 @@ func (m NodeSnapshot) missingTaints(n Node) []Taint {
 	var list []Taint
 	for _, t := range m.Taints {
 		has := slices.ContainsFunc(n.Taints, func(x Taint) bool { return x.Key == t.Key && x.Effect == t.Effect })
-		if !has && !isControlPlaneTaint(t) {
+		if !has && !isSystemManagedTaint(t) {
 			list = append(list, t)
 		}
 	}
 	return list
 }
 
-func isControlPlaneTaint(t Taint) bool {
+func isSystemManagedTaint(t Taint) bool {
 	return strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.HasPrefix(t.Key, "node.cloudprovider.kubernetes.io/")
 }

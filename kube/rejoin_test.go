@@ -69,7 +69,7 @@ func TestRemoveAndRejoin(t *testing.T) {
 			c.withLock(func() { n := *c.nodes[here]; n.Conditions = readyCondition("True"); c.nodes[here] = &n })
 		})
 		began := time.Now()
-		require.NoError(t, kube.Rejoin(t.Context(), c, m))
+		require.NoError(t, kube.AwaitAndRestoreNode(t.Context(), c, m))
 		require.LessOrEqual(t, time.Since(began), 2*time.Minute+4*time.Second)
 		require.Equal(t, 2, c.countCalls("patch"), "annotations when it is ready")
 		n := c.getNode(here)
@@ -102,7 +102,7 @@ func TestHasRejoined(t *testing.T) {
 	require.Contains(t, look(), "the old Node is still there")
 	registerNode(c, "True")
 	require.Equal(t, "the new Node lacks what the old one had: label iuf, label node-role.kubernetes.io/worker, annotation owner, taint dedicated:NoSchedule", look())
-	require.NoError(t, kube.Rejoin(t.Context(), c, m))
+	require.NoError(t, kube.AwaitAndRestoreNode(t.Context(), c, m))
 	c.nodes[here].Conditions = readyCondition("False")
 	require.Contains(t, look(), "Ready is False")
 	c.before = unavailableError
@@ -140,7 +140,7 @@ func TestSnapshotNodeRecordsForeignCordon(t *testing.T) {
 			require.Equal(t, row.wantBy, m.CordonedBy)
 			require.NotContains(t, m.Annotations, markName)
 			registerNode(c, "True")
-			require.NoError(t, kube.Rejoin(t.Context(), c, m))
+			require.NoError(t, kube.AwaitAndRestoreNode(t.Context(), c, m))
 			require.Equal(t, row.want, c.getNode(here).Unschedulable)
 			require.Equal(t, row.wantBy, c.getNode(here).Annotations[markName])
 		})
@@ -209,7 +209,7 @@ func TestRemoveErrors(t *testing.T) {
 		require.NoError(t, err)
 		require.ErrorIs(t, kube.RemoveNode(t.Context(), c, kube.NodeSnapshot{Node: here}), lifecycle.Invalid)
 		require.ErrorIs(t, kube.RemoveNode(t.Context(), nil, m), lifecycle.Invalid)
-		require.ErrorIs(t, kube.Rejoin(t.Context(), c, kube.NodeSnapshot{}), lifecycle.Invalid)
+		require.ErrorIs(t, kube.AwaitAndRestoreNode(t.Context(), c, kube.NodeSnapshot{}), lifecycle.Invalid)
 		_, _, err = kube.HasRejoined(t.Context(), c, kube.NodeSnapshot{})
 		require.ErrorIs(t, err, lifecycle.Invalid)
 		ok, _, err := kube.HasRejoined(t.Context(), c, kube.NodeSnapshot{Node: here})
@@ -225,13 +225,13 @@ func TestRemoveErrors(t *testing.T) {
 		require.NoError(t, kube.RemoveNode(t.Context(), c, m))
 		require.Equal(t, 1, c.countCalls("delete-node"), "I9: looked at, not sent again")
 
-		err = kube.Rejoin(t.Context(), c, m, kube.WithTimeout(time.Minute))
+		err = kube.AwaitAndRestoreNode(t.Context(), c, m, kube.WithTimeout(time.Minute))
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "its kubelet has not registered it yet")
 		registerNode(c, "True")
 		c.before = failOnVerb("patch", lifecycle.OpErrorf(lifecycle.Denied, "toy", "no"))
 		m.Cordoned = true
-		require.ErrorIs(t, kube.Rejoin(t.Context(), c, m), lifecycle.Denied)
+		require.ErrorIs(t, kube.AwaitAndRestoreNode(t.Context(), c, m), lifecycle.Denied)
 	})
 }
 

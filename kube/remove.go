@@ -20,7 +20,7 @@ import (
 // API.
 func RemoveNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {
 	const op = "kube.RemoveNode"
-	if err := validateArgs(op, api, m.Node); err != nil {
+	if err := validateAPIAndNodeName(op, api, m.Node); err != nil {
 		return err
 	}
 	if m.UID == "" {
@@ -55,7 +55,7 @@ func deleteNodeWithRetry(ctx context.Context, api API, m NodeSnapshot, o options
 		case ctx.Err() == nil && k != lifecycle.Unknown && !lifecycle.KindOf(err).Temporary():
 			return err
 		}
-		last = lastServerError(ctx, last, err)
+		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if sleepContext(ctx, o.retryDelay(tries)) != nil {
 			return contextEndedError(ctx, last)

@@ -31,7 +31,7 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 		if err == nil || ctx.Err() == nil && !lifecycle.KindOf(err).Temporary() {
 			return v, err
 		}
-		last = lastServerError(ctx, last, err)
+		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if sleepContext(ctx, o.retryDelay(tries)) != nil {
 			return v, contextEndedError(ctx, last)
@@ -39,8 +39,8 @@ func retryRead[T any](ctx context.Context, o options, f func(context.Context) (T
 	}
 }
 
-// isPermanent reports whether a retry would fail again, because only a person can remove the cause.
-func isPermanent(err error) bool {
+// isAuthOrInvalidError reports whether a retry would fail again, because only a person can remove the cause.
+func isAuthOrInvalidError(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.Unauthenticated, lifecycle.Invalid:
 		return true
@@ -64,8 +64,8 @@ func sleepContext(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// lastServerError returns the last error from the server: err, unless ctx has ended, which may be the cause of err.
-func lastServerError(ctx context.Context, last, err error) error {
+// lastErrorBeforeCancel returns the last error from the server: err, unless ctx has ended, which may be the cause of err.
+func lastErrorBeforeCancel(ctx context.Context, last, err error) error {
 	if ctx.Err() != nil && last != nil {
 		return last
 	}
@@ -77,8 +77,8 @@ func contextEndedError(ctx context.Context, last error) error {
 	return lifecycle.KindOf(ctx.Err()).Errorf("%w; the server's last answer: %w", ctx.Err(), last)
 }
 
-// updateNode reads the node, calls f for a patch, and applies the patch. After a Conflict or a lost response, updateNode starts again. f returns nil when nothing is left to change.
-func updateNode(ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error)) (Node, error) {
+// patchNodeWithRetry reads the node, calls f for a patch, and applies the patch. After a Conflict or a lost response, updateNode starts again. f returns nil when nothing is left to change.
+func patchNodeWithRetry(ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error)) (Node, error) {
 	const maxConflicts = 10
 	conflicts := 0
 	var last error
@@ -102,7 +102,7 @@ func updateNode(ctx context.Context, api Nodes, node string, o options, f func(N
 		case ctx.Err() == nil && k != lifecycle.Unknown && !lifecycle.KindOf(err).Temporary():
 			return n, err
 		}
-		last = lastServerError(ctx, last, err)
+		last = lastErrorBeforeCancel(ctx, last, err)
 		lifecycle.NotifyWaiting(ctx, waitForServer, last.Error())
 		if sleepContext(ctx, o.retryDelay(tries)) != nil {
 			return n, contextEndedError(ctx, last)

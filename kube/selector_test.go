@@ -90,7 +90,7 @@ func FuzzMark(f *testing.F) {
 		ours := !c.getNode(here).Unschedulable
 		epoch, begins := strings.CutPrefix(text, "lifecycle ")
 		require.Equal(t, ours, begins && isNumber(epoch), "%q", text)
-		list, err := kube.UnavailableNodes(c)(t.Context())
+		list, err := kube.NewOutageLister(c)(t.Context())
 		require.NoError(t, err)
 		require.True(t, ours || list[0].By != "", "a cordon is by somebody")
 	})

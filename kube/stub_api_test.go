@@ -451,7 +451,7 @@ func (c *stubAPI) Objects(context.Context, kube.ObjectQuery) ([]kube.Object, err
 // limitedAPI is a stubAPI that implements kube.Limiter.
 type limitedAPI struct{ *stubAPI }
 
-func (l limitedAPI) Slots() chan struct{} { return l.slots }
+func (l limitedAPI) EvictionSemaphore() chan struct{} { return l.slots }
 
 // assertNoWrites fails the test when anything was written.
 func assertNoWrites(t *testing.T, c *stubAPI) {

@@ -6,9 +6,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// UnavailableNodes returns a function for [rollout.Rollout] that lists the nodes that are cordoned or not ready. For a cordoned node, By is the owner that [Cordon] recorded, or "an administrator". For a node that is only not ready, By is empty. The function reads the API at each call. Errors: Invalid without an API, and those of the API.
-func UnavailableNodes(api Nodes) func(context.Context) ([]lifecycle.Outage, error) {
-	const op = "kube.UnavailableNodes"
+// NewOutageLister returns a function for [rollout.Rollout] that lists the nodes that are cordoned or not ready. For a cordoned node, By is the owner that [Cordon] recorded, or "an administrator". For a node that is only not ready, By is empty. The function reads the API at each call. Errors: Invalid without an API, and those of the API.
+func NewOutageLister(api Nodes) func(context.Context) ([]lifecycle.Outage, error) {
+	const op = "kube.NewOutageLister"
 	return func(ctx context.Context) ([]lifecycle.Outage, error) {
 		if api == nil {
 			return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "the kube.API is nil: set one, such as kubeclient.New(…)")
@@ -17,22 +17,22 @@ func UnavailableNodes(api Nodes) func(context.Context) ([]lifecycle.Outage, erro
 		if err != nil {
 			return nil, lifecycle.WrapOp(err, op)
 		}
-		return Outages(nodes), nil
+		return CordonedOrUnreadyNodes(nodes), nil
 	}
 }
 
-// Outages returns the nodes that are cordoned or not ready, in the form that [UnavailableNodes] documents.
-func Outages(nodes []Node) []lifecycle.Outage {
+// CordonedOrUnreadyNodes returns the nodes that are cordoned or not ready, in the form that [NewOutageLister] documents.
+func CordonedOrUnreadyNodes(nodes []Node) []lifecycle.Outage {
 	var list []lifecycle.Outage
 	for _, n := range nodes {
-		if o, out := outageOf(n); out {
+		if o, out := cordonedOrUnreadyOutage(n); out {
 			list = append(list, o)
 		}
 	}
 	return list
 }
 
-func outageOf(n Node) (o lifecycle.Outage, out bool) {
+func cordonedOrUnreadyOutage(n Node) (o lifecycle.Outage, out bool) {
 	o.Host = n.Name
 	if n.Unschedulable {
 		o.By, o.Reason = cordonOwnerName(n), "cordoned"

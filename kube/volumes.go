@@ -18,7 +18,7 @@ import (
 // Options: [WithPolicy], [SkipStrandedPods]. Errors: those of the API; no read is retried.
 func AttachedVolumes(ctx context.Context, api API, node string, opts ...Option) ([]string, error) {
 	const op = "kube.AttachedVolumes"
-	if err := validateArgs(op, api, node); err != nil {
+	if err := validateAPIAndNodeName(op, api, node); err != nil {
 		return nil, err
 	}
 	names, err := attachedVolumes(ctx, api, node, applyOptions(opts))
@@ -47,7 +47,7 @@ func attachedVolumes(ctx context.Context, api API, node string, o options) ([]st
 	if err != nil {
 		return nil, err
 	}
-	attached, err := readAttachments(ctx, api, node)
+	attached, err := readVolumeAttachments(ctx, api, node)
 	if err != nil || len(attached)+len(n.Volumes) == 0 {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func attachedVolumes(ctx context.Context, api API, node string, o options) ([]st
 	return sortedKeys(attached), nil
 }
 
-func readAttachments(ctx context.Context, api Objects, node string) (map[string]bool, error) {
+func readVolumeAttachments(ctx context.Context, api Objects, node string) (map[string]bool, error) {
 	q := ObjectQuery{Group: "storage.k8s.io", Version: "v1", Resource: "volumeattachments"}
 	list, err := readObjects[volumeAttachment](ctx, api, q)
 	attached := map[string]bool{}
@@ -92,7 +92,7 @@ func readAttachments(ctx context.Context, api Objects, node string) (map[string]
 func (o options) claimsOfSkippedPods(pods []Pod, on Node) map[claimRef]bool {
 	claims := map[claimRef]bool{}
 	for _, p := range pods {
-		if fate, _ := o.policy.classifyPod(p); fate == BehaviorSkip || wouldReturnAfterEviction(p, on) || o.isStranded(p, on) {
+		if fate, _ := o.policy.classifyPod(p); fate == BehaviorSkip || wouldReturnAfterEviction(p, on) || o.shouldSkipStrandedPod(p, on) {
 			for _, name := range p.Claims {
 				claims[claimRef{p.Namespace, name}] = true
 			}

@@ -36,7 +36,7 @@ func (w *podWatch) doneChan() <-chan error {
 	return w.done
 }
 
-func (d *drainer) startWatch(ctx context.Context, version string) *podWatch {
+func (d *drainer) startPodWatch(ctx context.Context, version string) *podWatch {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &podWatch{cancel: cancel, began: time.Now(), change: make(chan PodChange), done: make(chan error, 1)}
 	go func() {
@@ -55,8 +55,8 @@ func (d *drainer) startWatch(ctx context.Context, version string) *podWatch {
 	return w
 }
 
-// stopWatch ends the watch and waits for its goroutine, so that no older change arrives after the next list.
-func (d *drainer) stopWatch() {
+// stopPodWatch ends the watch and waits for its goroutine, so that no older change arrives after the next list.
+func (d *drainer) stopPodWatch() {
 	if d.watch == nil {
 		return
 	}
@@ -79,13 +79,13 @@ func (d *drainer) handlePodChange(c PodChange) {
 // handleWatchEnd schedules a live list after the watch has ended, with a growing delay when several watches have failed.
 func (d *drainer) handleWatchEnd(ctx context.Context, err error) error {
 	lived := d.watch.gotEvent || time.Since(d.watch.began) >= 5*d.poll
-	d.stopWatch()
+	d.stopPodWatch()
 	if lived {
 		d.failures = 0
 	} else {
-		d.delayNextList()
+		d.backOffRelist()
 	}
-	return ignoreRetryable(ctx, err)
+	return keepOnlyPermanentError(ctx, err)
 }
 
 // scheduleRelist schedules a live list, at most once per polling interval.
@@ -96,13 +96,13 @@ func (d *drainer) scheduleRelist() {
 	}
 }
 
-func (d *drainer) delayNextList() {
+func (d *drainer) backOffRelist() {
 	d.failures++
 	d.nextListAt = time.Now().Add(d.retryDelay(d.failures))
 }
 
-func ignoreRetryable(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() == nil && isPermanent(err) {
+func keepOnlyPermanentError(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() == nil && isAuthOrInvalidError(err) {
 		return err
 	}
 	return nil
@@ -119,11 +119,11 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	if !want || now.Before(d.nextListAt) {
 		return false, nil
 	}
-	d.stopWatch()
+	d.stopPodWatch()
 	list, err := callWithTimeout(ctx, d.listPods)
 	if err != nil {
-		d.delayNextList()
-		return false, ignoreRetryable(ctx, err)
+		d.backOffRelist()
+		return false, keepOnlyPermanentError(ctx, err)
 	}
 	d.listWanted, d.listedAt = false, now
 	d.reconcilePodList(list.Pods)
@@ -133,7 +133,7 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 	if !d.hasPendingWork() {
 		return true, nil
 	}
-	d.watch = d.startWatch(ctx, list.Version)
+	d.watch = d.startPodWatch(ctx, list.Version)
 	return false, nil
 }
 
@@ -142,8 +142,8 @@ func (d *drainer) relistIfDue(ctx context.Context) (empty bool, err error) {
 func (d *drainer) checkStillCordoned(ctx context.Context) (bool, error) {
 	n, found, err := lookupNode(ctx, d.api, d.node)
 	if err != nil {
-		d.delayNextList()
-		return false, ignoreRetryable(ctx, err)
+		d.backOffRelist()
+		return false, keepOnlyPermanentError(ctx, err)
 	}
 	if !found || n.Unschedulable {
 		return true, nil

@@ -49,14 +49,14 @@ func (t sessionRun) unpackPlugins() error {
 		if _, known := t.Plugins[a.Plugin]; known {
 			continue
 		}
-		if err := t.unpackProgram(a.Plugin); err != nil {
+		if err := t.extractPluginFromArchives(a.Plugin); err != nil {
 			return lifecycle.KindOf(err).Errorf("cannot extract the plug-in %s from the session's archives: %w", a.Plugin, err)
 		}
 	}
 	return nil
 }
 
-func (t sessionRun) unpackProgram(name string) error {
+func (t sessionRun) extractPluginFromArchives(name string) error {
 	for _, text := range t.Session.Download {
 		d, err := parseDownload(text)
 		if err != nil || !d.isPinnedArchive() {
@@ -97,11 +97,11 @@ func extractExecutable(archive, name, into string) error {
 		if h.Size > maxProgramBytes {
 			return lifecycle.Invalid.Errorf("%s has %d bytes: a plug-in may have %d", name, h.Size, maxProgramBytes)
 		}
-		return writeProgram(r, filepath.Join(into, name))
+		return writeExecutableAtomically(r, filepath.Join(into, name))
 	}
 }
 
-func writeProgram(from io.Reader, file string) error {
+func writeExecutableAtomically(from io.Reader, file string) error {
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		return err
 	}

@@ -53,15 +53,15 @@ func Command(script, check string) Plugin {
 		if err != nil {
 			return nil, err
 		}
-		c := commandAction{Task: t, script: script, check: check, args: args}
+		c := scriptAction{Task: t, script: script, check: check, args: args}
 		step := t.newActionStep(c.run)
 		step.Effect, step.Done = lifecycle.OneShot, c.isDone
 		return []lifecycle.Step{step}, nil
 	}}
 }
 
-// commandAction is the action of a [Command] on one host.
-type commandAction struct {
+// scriptAction is the action of a [Command] on one host.
+type scriptAction struct {
 	Task
 	script, check string
 	args          []string
@@ -87,19 +87,19 @@ func (a scriptAttempt) wasSignaled() bool {
 	return a.status == statusSIGHUP || a.status == statusSIGTERM
 }
 
-// hasBegun reports whether an interrupted driver may have sent the script.
-func hasBegun(ctx context.Context) bool {
+// wasStepInterrupted reports whether an interrupted driver may have sent the script.
+func wasStepInterrupted(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	return e.Begun
 }
 
-func (c commandAction) isDone(ctx context.Context) (bool, error) {
-	last, err := c.waitForAttempt(ctx, hasBegun(ctx))
+func (c scriptAction) isDone(ctx context.Context) (bool, error) {
+	last, err := c.waitForScriptExit(ctx, wasStepInterrupted(ctx))
 	switch {
 	case err != nil:
 		return false, err
-	case last.number > 0 && hasBegun(ctx):
-		err := c.verifyAttempt(ctx, last)
+	case last.number > 0 && wasStepInterrupted(ctx):
+		err := c.verifyScriptSucceeded(ctx, last)
 		if lifecycle.KindOf(err) == lifecycle.Internal {
 			return false, nil // run reports the failure; an error here would mean an unknown outcome
 		}
@@ -107,41 +107,41 @@ func (c commandAction) isDone(ctx context.Context) (bool, error) {
 	case c.check == "":
 		return last.status == 0, nil
 	}
-	passed, _, err := c.runCheck(ctx)
+	passed, _, err := c.runCheckScript(ctx)
 	return passed, err
 }
 
-func (c commandAction) run(ctx context.Context) error {
-	before, err := c.waitForAttempt(ctx, hasBegun(ctx))
+func (c scriptAction) run(ctx context.Context) error {
+	before, err := c.waitForScriptExit(ctx, wasStepInterrupted(ctx))
 	if err != nil {
 		return err
 	}
-	if before.number > 0 && hasBegun(ctx) {
-		return c.verifyAttempt(ctx, before)
+	if before.number > 0 && wasStepInterrupted(ctx) {
+		return c.verifyScriptSucceeded(ctx, before)
 	}
 	_, runErr := c.Host.Exec(ctx, lifecycle.Command{
-		Name: "maintenance." + c.Action.Plugin, Script: "script=" + shell.Quote(withInterpreter(withRestartTraps(c.script))) + "\n" + runScript,
-		Args: c.args, Stdin: strings.NewReader("\n" + c.recordDir(before.number+1) + "\n"),
+		Name: "maintenance." + c.Action.Plugin, Script: "script=" + shell.Quote(wrapForShebang(injectRebootSignalTraps(c.script))) + "\n" + runScript,
+		Args: c.args, Stdin: strings.NewReader("\n" + c.attemptRecordDir(before.number+1) + "\n"),
 	})
 	if kind := lifecycle.KindOf(runErr); runErr != nil && kind != lifecycle.Internal && kind != lifecycle.Unknown {
 		return runErr // nothing was run
 	}
-	after, err := c.waitForAttempt(ctx, true)
+	after, err := c.waitForScriptExit(ctx, true)
 	switch {
 	case err != nil:
 		return err
 	case after.number > before.number:
-		return c.verifyAttempt(ctx, after)
+		return c.verifyScriptSucceeded(ctx, after)
 	case runErr != nil:
 		return runErr
 	}
-	return c.verifyAttempt(ctx, scriptAttempt{number: before.number + 1, restarted: true}) // status 0, but the record is lost
+	return c.verifyScriptSucceeded(ctx, scriptAttempt{number: before.number + 1, restarted: true}) // status 0, but the record is lost
 }
 
-// waitForAttempt waits until the plug-in is not running on the host, and returns the last attempt. A restarting host may refuse logins and kill commands.
-func (c commandAction) waitForAttempt(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
+// waitForScriptExit waits until the plug-in is not running on the host, and returns the last attempt. A restarting host may refuse logins and kill commands.
+func (c scriptAction) waitForScriptExit(ctx context.Context, mayRestart bool) (a scriptAttempt, err error) {
 	read := lifecycle.Command{
-		Name: "maintenance-status", Script: statusScript, Args: []string{c.pluginDir(), url.PathEscape(c.Session)}, ReadOnly: true,
+		Name: "maintenance-status", Script: statusScript, Args: []string{c.pluginRecordsDir(), url.PathEscape(c.Session)}, ReadOnly: true,
 	}
 	err = lifecycle.Wait(ctx, "the result of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
 		out, err := c.Host.Exec(ctx, read)
@@ -156,7 +156,7 @@ func (c commandAction) waitForAttempt(ctx context.Context, mayRestart bool) (a s
 		var running bool
 		head, output, _ := strings.Cut(string(out.Stdout), "\n")
 		if _, err := fmt.Sscan(head, &running, &a.number, &a.status, &a.restarted); err != nil {
-			return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: look at %s", head, c.pluginDir())
+			return false, "", lifecycle.Unknown.Errorf("the record %.80q is damaged: look at %s", head, c.pluginRecordsDir())
 		}
 		a.output = strings.TrimSpace(strings.ToValidUTF8(output, "?"))
 		return !running, "the script still runs", nil
@@ -164,13 +164,13 @@ func (c commandAction) waitForAttempt(ctx context.Context, mayRestart bool) (a s
 	return a, err
 }
 
-// verifyAttempt returns nil if the attempt has succeeded. The output goes into the step's message.
-func (c commandAction) verifyAttempt(ctx context.Context, a scriptAttempt) error {
+// verifyScriptSucceeded returns nil if the attempt has succeeded. The output goes into the step's message.
+func (c scriptAction) verifyScriptSucceeded(ctx context.Context, a scriptAttempt) error {
 	if a.wasSignaled() || a.status == noStatus || a.status == 0 && c.check != "" {
 		if err := c.Host.WaitUntilUp(ctx); err != nil {
-			return fmt.Errorf("%w%s", err, c.formatOutput(a))
+			return fmt.Errorf("%w%s", err, c.formatOutputTail(a))
 		}
-		again, err := c.waitForAttempt(ctx, true)
+		again, err := c.waitForScriptExit(ctx, true)
 		if err != nil {
 			return err
 		}
@@ -185,7 +185,7 @@ func (c commandAction) verifyAttempt(ctx context.Context, a scriptAttempt) error
 		a.status, result = noStatus, "a restart of the host ended the script"
 	}
 	fail := func(kind lifecycle.Kind, more string) error {
-		return lifecycle.Errorf(kind, "maintenance.Command", c.Host.Name, "%s%s%s", result, more, c.formatOutput(a))
+		return lifecycle.Errorf(kind, "maintenance.Command", c.Host.Name, "%s%s%s", result, more, c.formatOutputTail(a))
 	}
 	switch {
 	case a.status == noStatus && c.check == "":
@@ -193,20 +193,20 @@ func (c commandAction) verifyAttempt(ctx context.Context, a scriptAttempt) error
 	case a.status != noStatus && a.status != 0:
 		return fail(lifecycle.Internal, "")
 	case c.check != "":
-		if err := c.requireCheck(ctx, a.restarted); err != nil {
+		if err := c.waitUntilCheckPasses(ctx, a.restarted); err != nil {
 			return fail(lifecycle.KindOf(err), ", but "+err.Error())
 		}
 		result += ", and the check passed"
 	}
-	lifecycle.SetStepMessage(ctx, result+c.formatOutput(a))
+	lifecycle.SetStepMessage(ctx, result+c.formatOutputTail(a))
 	return nil
 }
 
-// requireCheck returns an error unless the check passes. After a restart, the check is retried.
-func (c commandAction) requireCheck(ctx context.Context, restarted bool) error {
+// waitUntilCheckPasses returns an error unless the check passes. After a restart, the check is retried.
+func (c scriptAction) waitUntilCheckPasses(ctx context.Context, restarted bool) error {
 	began := time.Now()
 	return lifecycle.Wait(ctx, "the check of "+c.Action.Plugin, pollInterval, actionTimeout, func(ctx context.Context) (bool, string, error) {
-		passed, why, err := c.runCheck(ctx)
+		passed, why, err := c.runCheckScript(ctx)
 		if err == nil && !passed && (!restarted || time.Since(began) > checkTimeout) {
 			err = lifecycle.Internal.Errorf("%s", why)
 		}
@@ -214,9 +214,9 @@ func (c commandAction) requireCheck(ctx context.Context, restarted bool) error {
 	})
 }
 
-func (c commandAction) runCheck(ctx context.Context) (passed bool, why string, err error) {
+func (c scriptAction) runCheckScript(ctx context.Context) (passed bool, why string, err error) {
 	out, err := c.Host.Exec(ctx, lifecycle.Command{
-		Name: "maintenance." + c.Action.Plugin + ".check", Script: withInterpreter(c.check), Args: c.args, ReadOnly: true,
+		Name: "maintenance." + c.Action.Plugin + ".check", Script: wrapForShebang(c.check), Args: c.args, ReadOnly: true,
 	})
 	if exit, ok := errors.AsType[*lifecycle.ExitError](err); ok && exit.Status <= statusNotFound {
 		return false, fmt.Sprintf("the check ended with status %d: %s", exit.Status, quoteOutputTail(append(out.Stdout, out.Stderr...))), nil
@@ -224,22 +224,22 @@ func (c commandAction) runCheck(ctx context.Context) (passed bool, why string, e
 	return err == nil, "", err
 }
 
-func (c commandAction) pluginDir() string { return recordsDir + url.PathEscape(c.Action.Plugin) }
+func (c scriptAction) pluginRecordsDir() string { return recordsDir + url.PathEscape(c.Action.Plugin) }
 
-func (c commandAction) recordDir(number int) string {
-	return fmt.Sprintf("%s/%s.%d", c.pluginDir(), url.PathEscape(c.Session), number)
+func (c scriptAction) attemptRecordDir(number int) string {
+	return fmt.Sprintf("%s/%s.%d", c.pluginRecordsDir(), url.PathEscape(c.Session), number)
 }
 
-func (c commandAction) formatOutput(a scriptAttempt) string {
+func (c scriptAction) formatOutputTail(a scriptAttempt) string {
 	if a.output == "" {
 		return ""
 	}
-	return "; " + c.recordDir(a.number) + "/output ends with:\n" + a.output
+	return "; " + c.attemptRecordDir(a.number) + "/output ends with:\n" + a.output
 }
 
-// withInterpreter returns shell text that obeys the script's "#!" line. The script is no file,
+// wrapForShebang returns shell text that obeys the script's "#!" line. The script is no file,
 // because many hosts mount /var and /tmp with noexec.
-func withInterpreter(script string) string {
+func wrapForShebang(script string) string {
 	first, _, _ := strings.Cut(script, "\n")
 	interpreter, ok := strings.CutPrefix(first, "#!")
 	if !ok {
@@ -256,8 +256,8 @@ const restartTraps = `reboot() { trap 'exit 0' HUP TERM; (unset -f reboot; reboo
 
 var shellShebangPattern = regexp.MustCompile(`^#!.*[/ ](ba|da)?sh( .*)?\n`)
 
-// withRestartTraps adds restartTraps to a shell script, and keeps its line numbers.
-func withRestartTraps(script string) string {
+// injectRebootSignalTraps adds restartTraps to a shell script, and keeps its line numbers.
+func injectRebootSignalTraps(script string) string {
 	first := shellShebangPattern.FindString(script)
 	if first == "" && strings.HasPrefix(script, "#!") {
 		return script

@@ -70,7 +70,7 @@ func parseDownload(text string) (d download, err error) {
 	return d, nil
 }
 
-func (c Config) checkDownloads(list []string) error {
+func (c Config) validateDownloadURLs(list []string) error {
 	if len(list) > 0 && (c.Source == nil || c.DownloadDir == "") {
 		return lifecycle.Invalid.Errorf("this program does not support downloads; configure a folder and a source for them")
 	}
@@ -129,15 +129,15 @@ func (t sessionRun) fetchAllDownloads(ctx context.Context, wantSum func(download
 		if err != nil {
 			return "", lifecycle.KindOf(err).Errorf("%s: %w", d.name, err)
 		}
-		sums = append(sums, d.checksumPrefix()+d.sha256)
+		sums = append(sums, d.checksumEntryPrefix()+d.sha256)
 	}
 	return strings.Join(sums, " "), t.unpackPlugins()
 }
 
-func (d download) checksumPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
+func (d download) checksumEntryPrefix() string { return url.PathEscape(d.name) + "#sha256=" }
 
-// withDownloads makes a step fetch missing downloads first, because another controller may have run the download step.
-func (t sessionRun) withDownloads(s lifecycle.Step) lifecycle.Step {
+// wrapStepToFetchDownloads makes a step fetch missing downloads first, because another controller may have run the download step.
+func (t sessionRun) wrapStepToFetchDownloads(s lifecycle.Step) lifecycle.Step {
 	timeout := cmp.Or(s.Timeout, lifecycle.DefaultStepTimeout)
 	wrap := func(f func(context.Context) error) func(context.Context) error {
 		return func(ctx context.Context) error {
@@ -182,7 +182,7 @@ func (t sessionRun) fetchMissingDownloads(ctx context.Context) error {
 	}
 	_, err = t.fetchAllDownloads(ctx, func(d download) (string, error) {
 		for _, entry := range recorded {
-			if sum, ok := strings.CutPrefix(entry, d.checksumPrefix()); ok {
+			if sum, ok := strings.CutPrefix(entry, d.checksumEntryPrefix()); ok {
 				return sum, nil
 			}
 		}
@@ -200,7 +200,7 @@ func (t sessionRun) readRecordedChecksums(ctx context.Context) ([]string, error)
 	if t.Site.Journal == nil {
 		return nil, nil
 	}
-	heads, err := t.Site.Journal.Find(ctx, lifecycle.Query{Target: t.pseudoHostName(ActionPre), Limit: 1})
+	heads, err := t.Site.Journal.Find(ctx, lifecycle.Query{Target: t.prePostPseudoHost(ActionPre), Limit: 1})
 	if err != nil || len(heads) == 0 {
 		return nil, err
 	}
@@ -249,8 +249,8 @@ func hashFile(path string) (string, error) {
 	return hex.EncodeToString(sum.Sum(nil)), err
 }
 
-// removeDownloads removes the folders of sessions that no longer exist.
-func (c Config) removeDownloads(ctx context.Context, jobs *job.Service) error {
+// removeOrphanedDownloads removes the folders of sessions that no longer exist.
+func (c Config) removeOrphanedDownloads(ctx context.Context, jobs *job.Service) error {
 	if c.DownloadDir == "" {
 		return nil
 	}

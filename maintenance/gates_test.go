@@ -33,7 +33,7 @@ func runSession(t *testing.T, w *fakes.Cluster, site *ncn.Site, plugins map[stri
 		case err := <-done:
 			return mostDown, err
 		case <-time.After(2 * time.Second):
-			mostDown = max(mostDown, len(slices.DeleteFunc(w.Machines(), (*fakes.Machine).Up)))
+			mostDown = max(mostDown, len(slices.DeleteFunc(w.Machines(), (*fakes.Machine).IsUp)))
 		}
 	}
 }

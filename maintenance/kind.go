@@ -44,7 +44,7 @@ func Kind(c Config) job.Kind {
 		journal = c.Site.Journal
 	}
 	return job.Define(job.Definition[Session, sessionFacts]{
-		Resolve: c.resolveSession, Rollout: c.buildRollout, CheckUpdate: checkUpdate, CleanUp: c.removeDownloads, NewID: job.NewUUID,
+		Resolve: c.resolveSession, Rollout: c.buildRollout, CheckUpdate: checkSessionUpdateAllowed, CleanUp: c.removeOrphanedDownloads, NewID: job.NewUUID,
 		Journal: journal,
 	})
 }
@@ -52,7 +52,7 @@ func Kind(c Config) job.Kind {
 // JobKind returns "maintenance".
 func (Session) JobKind() string { return "maintenance" }
 
-func checkUpdate(old job.Status, session Session) error {
+func checkSessionUpdateAllowed(old job.Status, session Session) error {
 	was, err := job.SpecOf[Session](old)
 	hasBegun := slices.ContainsFunc(old.Hosts, func(h job.HostStatus) bool { return h.Attempts > 0 })
 	if err == nil && hasBegun && !hasSameSteps(was, session) {
@@ -108,11 +108,11 @@ func (c Config) resolveSession(ctx context.Context, m *Session) (f sessionFacts,
 	if err := c.checkSession(*m); err != nil {
 		return f, err
 	}
-	nodes, err := c.findNodes(ctx, m.Hosts)
+	nodes, err := c.resolveNodesOrAllWorkers(ctx, m.Hosts)
 	if err != nil {
 		return f, err
 	}
-	spec, _ := c.operationOf(*m)
+	spec, _ := c.hostOperationForSession(*m)
 	m.Hosts = nil
 	for _, n := range nodes {
 		if spec.Role != "" && spec.Role != ncn.AnyRole && spec.Role != ncn.Role(n.Role) {

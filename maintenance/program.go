@@ -100,7 +100,7 @@ func runProgramOnce(ctx context.Context, input []byte, path string, args []strin
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // the program's children end with it
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = 5 * time.Second
-	err := runWithWatchdog(ctx, cmd)
+	err := runKillingOnParentDeath(ctx, cmd)
 	exit := (*exec.ExitError)(nil)
 	switch {
 	case err == nil:
@@ -116,9 +116,9 @@ func runProgramOnce(ctx context.Context, input []byte, path string, args []strin
 // killGroupScript reads the ID of a process group, and kills the group if its input ends without a second line.
 const killGroupScript = `read -r group && { read -r ended || kill -9 "-$group"; }`
 
-// runWithWatchdog runs a program that has a process group of its own. If this process dies, a shell kills the group: otherwise, the next
+// runKillingOnParentDeath runs a program that has a process group of its own. If this process dies, a shell kills the group: otherwise, the next
 // process could run the program a second time beside the first.
-func runWithWatchdog(ctx context.Context, cmd *exec.Cmd) error {
+func runKillingOnParentDeath(ctx context.Context, cmd *exec.Cmd) error {
 	watcher := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", killGroupScript)
 	watcher.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C must not end it
 	lines, err := watcher.StdinPipe()

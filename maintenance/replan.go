@@ -9,10 +9,10 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// failedInOperation reports whether a host's run has ended before its operation was complete, and
+// failedInBuiltinStep reports whether a host's run has ended before its operation was complete, and
 // outside an action. A new plan then loses no action that is half done, and repeats no operation.
-func failedInOperation(run lifecycle.Status) bool {
-	i := slices.IndexFunc(run.Steps, func(s lifecycle.StepStatus) bool { return !hasSucceeded(s) })
+func failedInBuiltinStep(run lifecycle.Status) bool {
+	i := slices.IndexFunc(run.Steps, func(s lifecycle.StepStatus) bool { return !stepSucceeded(s) })
 	operation := slices.IndexFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == waitHealthyStep })
 	return i >= 0 && i < operation && !strings.HasPrefix(run.Steps[i].ID, actionPrefix) &&
 		!strings.HasPrefix(run.Steps[i].ID, waitUpPrefix)
@@ -33,7 +33,7 @@ func (t sessionRun) skipIfDoneEarlier(steps []lifecycle.Step) []lifecycle.Step {
 				return nil
 			}
 			return func(ctx context.Context) error {
-				run, err := t.findEarlierSuccess(ctx, s.ID)
+				run, err := t.findRunWhereStepSucceeded(ctx, s.ID)
 				if run == "" && err == nil {
 					return f(ctx)
 				}
@@ -46,8 +46,8 @@ func (t sessionRun) skipIfDoneEarlier(steps []lifecycle.Step) []lifecycle.Step {
 	return steps
 }
 
-// findEarlierSuccess returns the earlier run of the current host in which a step has succeeded, or "".
-func (t sessionRun) findEarlierSuccess(ctx context.Context, step string) (string, error) {
+// findRunWhereStepSucceeded returns the earlier run of the current host in which a step has succeeded, or "".
+func (t sessionRun) findRunWhereStepSucceeded(ctx context.Context, step string) (string, error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	if e.Run == "" || lifecycle.InDryRun(ctx) || e.Run == rollout.RunID(t.ID, e.Target) {
 		return "", nil
@@ -61,13 +61,13 @@ func (t sessionRun) findEarlierSuccess(ctx context.Context, step string) (string
 		if err != nil {
 			return "", err
 		}
-		if slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == step && hasSucceeded(s) }) {
+		if slices.ContainsFunc(run.Steps, func(s lifecycle.StepStatus) bool { return s.ID == step && stepSucceeded(s) }) {
 			return id, nil
 		}
 		earlier = append(earlier, id)
 	}
 }
 
-func hasSucceeded(s lifecycle.StepStatus) bool {
+func stepSucceeded(s lifecycle.StepStatus) bool {
 	return s.Outcome == lifecycle.OutcomeDone || s.Outcome == lifecycle.OutcomeFound
 }

@@ -13,7 +13,7 @@ import (
 
 // buildRollout makes the rollout of a session.
 func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rollout, error) {
-	if err := c.checkRegistered(m); err != nil {
+	if err := c.checkSessionSupported(m); err != nil {
 		return nil, err
 	}
 	t := sessionRun{c, id, m, &downloadState{fetching: make(chan struct{}, 1)}}
@@ -24,10 +24,10 @@ func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rol
 	if f.Masters > 1 {
 		r.Policy.MaxConcurrent = 1
 	}
-	spec, _ := c.operationOf(m)
+	spec, _ := c.hostOperationForSession(m)
 	r.CheckDriver = func(host string) error { return c.Site.CheckNotLocal(spec.Op, host) }
 	if spec.Op == ncn.OpRebuild && c.Site.Journal != nil {
-		r.ShouldRetry = func(run lifecycle.Status) bool { return !failedInOperation(run) }
+		r.ShouldRetry = func(run lifecycle.Status) bool { return !failedInBuiltinStep(run) }
 		r.Replan = func(ctx context.Context, host string, _ []string) (*lifecycle.Plan, error) {
 			return t.planRolloutHost(ctx, host)
 		}
@@ -38,8 +38,8 @@ func (c Config) buildRollout(id string, m Session, f sessionFacts) (*rollout.Rol
 	return r, nil
 }
 
-// checkRegistered returns an error if this program lacks a plug-in, workflow or source that the session needs.
-func (c Config) checkRegistered(m Session) error {
+// checkSessionSupported returns an error if this program lacks a plug-in, workflow or source that the session needs.
+func (c Config) checkSessionSupported(m Session) error {
 	for _, a := range m.Actions {
 		if _, known := c.Plugins[a.Plugin]; !known && !c.allowsArchivePlugin(m, a.Plugin) {
 			return lifecycle.NotFound.Errorf("this program has no plug-in %q", a.Plugin)
@@ -62,25 +62,25 @@ type sessionRun struct {
 	local   *downloadState
 }
 
-// pseudoHostName returns the host name under which the rollout runs the pre or post actions. The session's ID makes the name unique.
-func (t sessionRun) pseudoHostName(kind string) string { return kind + "." + t.ID }
+// prePostPseudoHost returns the host name under which the rollout runs the pre or post actions. The session's ID makes the name unique.
+func (t sessionRun) prePostPseudoHost(kind string) string { return kind + "." + t.ID }
 
 func (t sessionRun) rolloutHosts() []string {
 	all := slices.Clone(t.Session.Hosts)
 	if len(t.Session.actionsOfType(ActionPre))+len(t.Session.Download) > 0 {
-		all = slices.Insert(all, 0, t.pseudoHostName(ActionPre))
+		all = slices.Insert(all, 0, t.prePostPseudoHost(ActionPre))
 	}
 	if len(t.Session.actionsOfType(ActionPost)) > 0 {
-		all = append(all, t.pseudoHostName(ActionPost))
+		all = append(all, t.prePostPseudoHost(ActionPost))
 	}
 	return all
 }
 
 func (t sessionRun) actionTypeOf(host string) string {
 	switch host {
-	case t.pseudoHostName(ActionPre):
+	case t.prePostPseudoHost(ActionPre):
 		return ActionPre
-	case t.pseudoHostName(ActionPost):
+	case t.prePostPseudoHost(ActionPost):
 		return ActionPost
 	}
 	return ActionHost
@@ -88,9 +88,9 @@ func (t sessionRun) actionTypeOf(host string) string {
 
 func (t sessionRun) planRolloutHost(ctx context.Context, host string) (*lifecycle.Plan, error) {
 	if kind := t.actionTypeOf(host); kind != ActionHost {
-		return t.planActions(kind)
+		return t.planPreOrPostActions(kind)
 	}
-	return t.planHost(ctx, host)
+	return t.planOperationWithActions(ctx, host)
 }
 
 // actionsKind is the plan kind of pre and post actions. The plan's Args are the action type.
@@ -103,19 +103,19 @@ func (t sessionRun) restorePlan(ctx context.Context, kind string, args, facts js
 		if err != nil {
 			return nil, err
 		}
-		return p, t.insertActions(p)
+		return p, t.insertActionSteps(p)
 	}
 	var which string
 	if err := json.Unmarshal(args, &which); err != nil {
 		return nil, lifecycle.OpErrorf(lifecycle.Internal, "maintenance.Make", "the record of the run is damaged: %w", err)
 	}
-	return t.planActions(which)
+	return t.planPreOrPostActions(which)
 }
 
-// planActions returns the plan of the pre or post actions.
-func (t sessionRun) planActions(kind string) (*lifecycle.Plan, error) {
+// planPreOrPostActions returns the plan of the pre or post actions.
+func (t sessionRun) planPreOrPostActions(kind string) (*lifecycle.Plan, error) {
 	args, _ := json.Marshal(kind) // cannot fail for a string
-	p := &lifecycle.Plan{ID: t.ID, Kind: actionsKind, Target: t.pseudoHostName(kind), Args: args}
+	p := &lifecycle.Plan{ID: t.ID, Kind: actionsKind, Target: t.prePostPseudoHost(kind), Args: args}
 	if kind == ActionPre && len(t.Session.Download) > 0 {
 		p.Steps = append(p.Steps, t.downloadStep())
 	}
@@ -144,21 +144,21 @@ func (t sessionRun) actionSteps(a Action, host ncn.Host) ([]lifecycle.Step, erro
 	for i := range steps {
 		steps[i].ID = actionPrefix + steps[i].ID
 		if len(t.Session.Download) > 0 && steps[i].Do != nil {
-			steps[i] = t.withDownloads(steps[i])
+			steps[i] = t.wrapStepToFetchDownloads(steps[i])
 		}
 	}
 	return steps, err
 }
 
-// planHost plans the session's operation for a host, and inserts the actions. The run has the kind and the facts of that operation, because package ncn reads them at the host's next rebuild.
-func (t sessionRun) planHost(ctx context.Context, name string) (*lifecycle.Plan, error) {
-	spec, _ := t.operationOf(t.Session)
+// planOperationWithActions plans the session's operation for a host, and inserts the actions. The run has the kind and the facts of that operation, because package ncn reads them at the host's next rebuild.
+func (t sessionRun) planOperationWithActions(ctx context.Context, name string) (*lifecycle.Plan, error) {
+	spec, _ := t.hostOperationForSession(t.Session)
 	spec.Hosts = []string{name}
 	plans, err := t.Site.Plan(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
-	return plans[0], t.insertActions(plans[0])
+	return plans[0], t.insertActionSteps(plans[0])
 }
 
 // Steps of the operations that take a host out of service, and return it.
@@ -169,19 +169,19 @@ const (
 	uncordonStep    = "uncordon"
 )
 
-// insertActions puts the host's actions between the gates of a plan: those before the operation's own
+// insertActionSteps puts the host's actions between the gates of a plan: those before the operation's own
 // plug-in right after "safe-to-stop", and the others right before "wait-healthy".
-func (t sessionRun) insertActions(p *lifecycle.Plan) error {
+func (t sessionRun) insertActionSteps(p *lifecycle.Plan) error {
 	if indexOfStep(p, safeToStopStep) < 0 || indexOfStep(p, waitHealthyStep) < 0 {
 		return lifecycle.Precondition.Errorf("the host is off, wiped or armed; return it to service first")
 	}
 	host := t.Site.Host(p.Target)
-	spec, operation := t.operationOf(t.Session)
+	spec, operation := t.hostOperationForSession(t.Session)
 	var first, last []lifecycle.Step
 	restarter := "" // the last plug-in, if it may have restarted the host
 	waitForHost := func() {
 		if restarter != "" {
-			last, restarter = append(last, waitUpStep(host, restarter)), ""
+			last, restarter = append(last, waitForHostUpStep(host, restarter)), ""
 		}
 	}
 	for _, a := range t.Session.actionsOfType(ActionHost) {
@@ -196,7 +196,7 @@ func (t sessionRun) insertActions(p *lifecycle.Plan) error {
 		if err != nil {
 			return err
 		}
-		last, restarter = append(last, withSafetyGates(p, steps)...), a.Plugin
+		last, restarter = append(last, prependDrainAndSafetyCheck(p, steps)...), a.Plugin
 	}
 	if operation == "" {
 		if spec.Op != ncn.OpMaintain {
@@ -205,15 +205,15 @@ func (t sessionRun) insertActions(p *lifecycle.Plan) error {
 		first, last = last, nil
 	}
 	first = t.skipIfDoneEarlier(first) // a new plan follows only a run that has not reached the others
-	keepCordonIfUnknown(p, slices.Concat(first, last))
+	keepCordonIfOutcomeUnknown(p, slices.Concat(first, last))
 	p.Steps = slices.Insert(p.Steps, indexOfStep(p, waitHealthyStep), last...)
 	p.Steps = slices.Insert(p.Steps, indexOfStep(p, safeToStopStep)+1, first...)
 	return nil
 }
 
-// keepCordonIfUnknown keeps the host cordoned after an action with an unknown outcome, which may
+// keepCordonIfOutcomeUnknown keeps the host cordoned after an action with an unknown outcome, which may
 // still be running.
-func keepCordonIfUnknown(p *lifecycle.Plan, actions []lifecycle.Step) {
+func keepCordonIfOutcomeUnknown(p *lifecycle.Plan, actions []lifecycle.Step) {
 	at := slices.IndexFunc(p.Finally, func(s lifecycle.Step) bool { return s.ID == uncordonStep })
 	if at < 0 {
 		return
@@ -229,7 +229,7 @@ func keepCordonIfUnknown(p *lifecycle.Plan, actions []lifecycle.Step) {
 	}
 }
 
-func waitUpStep(host ncn.Host, plugin string) lifecycle.Step {
+func waitForHostUpStep(host ncn.Host, plugin string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: waitUpPrefix + plugin, Effect: lifecycle.Read, Timeout: actionTimeout,
 		Summary: "wait until " + host.Name + " is up, in case " + plugin + " has restarted it",
@@ -237,8 +237,8 @@ func waitUpStep(host ncn.Host, plugin string) lifecycle.Step {
 	}
 }
 
-// withSafetyGates repeats the drain and the safety gate of p right before each effect: the run may have been interrupted, or its operation may have returned the host to service.
-func withSafetyGates(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
+// prependDrainAndSafetyCheck repeats the drain and the safety gate of p right before each effect: the run may have been interrupted, or its operation may have returned the host to service.
+func prependDrainAndSafetyCheck(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step {
 	guards := slices.DeleteFunc(slices.Clone(p.Steps), func(s lifecycle.Step) bool {
 		return s.ID != drainStep && s.ID != safeToStopStep
 	})
@@ -253,7 +253,7 @@ func withSafetyGates(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step
 		}
 		steps[i].Do = func(ctx context.Context) error {
 			for _, guard := range guards {
-				if err := repeatStep(ctx, guard); err != nil {
+				if err := runStepUnlessDone(ctx, guard); err != nil {
 					return err
 				}
 			}
@@ -265,7 +265,7 @@ func withSafetyGates(p *lifecycle.Plan, steps []lifecycle.Step) []lifecycle.Step
 	return steps
 }
 
-func repeatStep(ctx context.Context, s lifecycle.Step) error {
+func runStepUnlessDone(ctx context.Context, s lifecycle.Step) error {
 	if s.Done != nil {
 		if done, err := s.Done(ctx); done || err != nil {
 			return err

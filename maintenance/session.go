@@ -169,13 +169,13 @@ func (c Config) checkSession(m Session) error {
 			return invalid("the plug-in %s is named twice for the type %s: name it once", a.Plugin, a.Type)
 		}
 	}
-	return cmp.Or(c.checkOperations(m), c.checkDownloads(m.Download))
+	return cmp.Or(c.checkSingleHostOperation(m), c.validateDownloadURLs(m.Download))
 }
 
-// checkOperations requires that one operation takes each host out of service, and returns it. All
+// checkSingleHostOperation requires that one operation takes each host out of service, and returns it. All
 // actions run inside that operation, between its gates.
-func (c Config) checkOperations(m Session) error {
-	spec, plugin := c.operationOf(m)
+func (c Config) checkSingleHostOperation(m Session) error {
+	spec, plugin := c.hostOperationForSession(m)
 	if !slices.Contains([]ncn.Op{ncn.OpMaintain, ncn.OpReboot, ncn.OpRebuild}, spec.Op) {
 		return lifecycle.Invalid.Errorf("%s has the operation %q; a session needs maintain, reboot or rebuild",
 			cmp.Or(plugin, m.Workflow), spec.Op)
@@ -191,9 +191,9 @@ func (c Config) checkOperations(m Session) error {
 	return nil
 }
 
-// operationOf returns the operation on which the run of each host is built, and the plug-in that
+// hostOperationForSession returns the operation on which the run of each host is built, and the plug-in that
 // names it, or "" for the workflow's.
-func (c Config) operationOf(m Session) (spec ncn.Spec, plugin string) {
+func (c Config) hostOperationForSession(m Session) (spec ncn.Spec, plugin string) {
 	for _, a := range m.actionsOfType(ActionHost) {
 		if op := c.Plugins[a.Plugin].operation; op != nil {
 			return *op, a.Plugin
@@ -205,8 +205,8 @@ func (c Config) operationOf(m Session) (spec ncn.Spec, plugin string) {
 	return ncn.Spec{Op: ncn.OpMaintain}, ""
 }
 
-// findNodes returns the named nodes, or all workers for an empty list.
-func (c Config) findNodes(ctx context.Context, names []string) ([]lifecycle.Node, error) {
+// resolveNodesOrAllWorkers returns the named nodes, or all workers for an empty list.
+func (c Config) resolveNodesOrAllWorkers(ctx context.Context, names []string) ([]lifecycle.Node, error) {
 	if len(names) == 0 {
 		nodes, err := c.Site.Inventory.Nodes(ctx)
 		nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool { return n.Role != lifecycle.Worker })

@@ -100,7 +100,7 @@ func TestPausedControllerRunsNoScript(t *testing.T) {
 						if passed++; passed != pause+1 {
 							return
 						}
-						first.Expire()
+						first.ExpireLeases()
 						require.NoError(t, w.Journal().Signal(t.Context(), plan.ID, lifecycle.Request{Action: action}))
 						err := lifecycle.Resume(t.Context(), plan.ID, planner, lifecycle.WithJournal(w.Journal()))
 						require.NotEqual(t, lifecycle.StateOpen, lifecycle.StateOf(err))
@@ -150,7 +150,7 @@ func TestProgramEndsWithTheLease(t *testing.T) {
 			require.NoError(t, err)
 			defer pipe.Close()
 			if name == "expired" {
-				controller.Expire()
+				controller.ExpireLeases()
 			} else {
 				j.isCutOff.Store(true)
 			}

@@ -33,7 +33,7 @@ func TestUpgradeKeepsEncryptionKeys(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, link, current.Link)
 				require.Equal(t, 2, w.Machine(m).Generation())
-				require.True(t, w.Machine(m).ReadsSecrets())
+				require.True(t, w.Machine(m).CanDecryptSecrets())
 			}
 		})
 	}
@@ -48,7 +48,7 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 		}
 		require.ErrorContains(t, ncn.PostRebuildKube(t.Context(), s.Host(node)), "operation restore")
 		require.NoError(t, ncn.Restore(t.Context(), s.Host(node)))
-		require.True(t, w.Machine(node).ReadsSecrets())
+		require.True(t, w.Machine(node).CanDecryptSecrets())
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))
 	})
 	withAllRoles(t, "the restart has no effect", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
@@ -57,7 +57,7 @@ func TestAPIServerMustReadSecrets(t *testing.T) {
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.Host(node), ncn.Master), lifecycle.Timeout)
 		require.True(t, kubeNode(t, w.Kubernetes(), node).Unschedulable)
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), s.Host(node)))
-		require.True(t, w.Machine(node).ReadsSecrets())
+		require.True(t, w.Machine(node).CanDecryptSecrets())
 		require.False(t, kubeNode(t, w.Kubernetes(), node).Unschedulable)
 	})
 }

@@ -28,7 +28,7 @@ type fileContents map[string]string
 func writeNodeFiles(t *testing.T, m *fakes.Machine, all fileContents) {
 	t.Helper()
 	for _, dir := range []string{"/root/.ssh", "/root/.config", "/var/log/cray", "/etc/sysconfig", "/etc/ceph", "/var/lib/ceph"} {
-		for _, name := range slices.Backward(m.Files(dir)) {
+		for _, name := range slices.Backward(m.ListPathsUnder(dir)) {
 			require.NoError(t, m.Remove(name))
 		}
 	}
@@ -134,7 +134,7 @@ func TestBackupContents(t *testing.T) {
 				}
 
 				writeNodeFiles(t, m, nil)
-				m.SetService("ceph.target", false)
+				m.SetServiceEnabled("ceph.target", false)
 				require.NoError(t, ncn.Restore(t.Context(), site.Host(c.node)))
 				require.Empty(t, cmp.Diff(mergeFiles(c.files), readNodeFiles(t, m, c.files)))
 			})

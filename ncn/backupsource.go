@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// sourceSelector decides which files a node gets, and sets Facts.Source.
-type sourceSelector struct {
+// backupSelector decides which files a node gets, and sets Facts.Source.
+type backupSelector struct {
 	facts        *Facts
 	files        *files.State
 	backups      files.Backup
@@ -19,19 +19,19 @@ type sourceSelector struct {
 	destroysOSDs bool
 }
 
-func (r *factReader) newSourceSelector() sourceSelector {
-	return sourceSelector{r.facts, &r.files, r.newBackup(), r.inspected, r.spec.DestroyOSDs}
+func (r *factReader) newBackupSelector() backupSelector {
+	return backupSelector{r.facts, &r.files, r.newBackup(), r.inspected, r.spec.DestroyOSDs}
 }
 
-// selectSource takes the caller's choice, or else the only plausible backup.
-func (s sourceSelector) selectSource(ctx context.Context, choice string, erases bool) (err error) {
+// selectRestoreSource takes the caller's choice, or else the only plausible backup.
+func (s backupSelector) selectRestoreSource(ctx context.Context, choice string, erases bool) (err error) {
 	f := s.facts
 	switch {
 	case choice == NoFiles && !s.mayRestoreNothing():
 		return lifecycle.Invalid.Errorf("a storage node cannot join Ceph without its files; name a backup")
-	case choice != CurrentFiles && choice != NoFiles && (erases || !s.files.OnNode) && s.cannotJoinCeph(ctx, choice):
+	case choice != CurrentFiles && choice != NoFiles && (erases || !s.files.OnNode) && s.backupLacksCephFiles(ctx, choice):
 		return lifecycle.Precondition.Errorf("%s lacks Ceph's files, and the node could not join Ceph; name another backup", choice)
-	case choice == NoFiles, slices.Contains(s.files.Prefixes(), choice):
+	case choice == NoFiles, slices.Contains(s.files.BackupPrefixes(), choice):
 		if f.Source, f.SourceIsChosen = choice, true; choice != NoFiles && erases {
 			_, err = backup.Verify(ctx, s.backups.Store, choice, s.backups.Options...)
 		}
@@ -39,7 +39,7 @@ func (s sourceSelector) selectSource(ctx context.Context, choice string, erases 
 	case choice != "" && choice != CurrentFiles:
 		return lifecycle.NotFound.Errorf("%.200s is not a complete backup of %s: name another one", choice, f.Node.Name)
 	}
-	if *s.files, err = s.backups.CheckSource(ctx, *s.files); err != nil {
+	if *s.files, err = s.backups.DetectSourceAmbiguity(ctx, *s.files); err != nil {
 		return err
 	}
 	// Only a running Ceph shows that the files of a storage node are complete.
@@ -57,20 +57,20 @@ func (s sourceSelector) selectSource(ctx context.Context, choice string, erases 
 }
 
 // mayRestoreNothing reports whether the node may do without a backup. A storage node needs Ceph's files, which stay on its volumes unless a wipe or an armed boot erases the volumes.
-func (s sourceSelector) mayRestoreNothing() bool {
+func (s backupSelector) mayRestoreNothing() bool {
 	return s.facts.Node.Role != lifecycle.Storage || s.facts.Unreachable && !s.destroysOSDs
 }
 
-// cannotJoinCeph reports whether the node is a storage node, and the backup has only a part of its files.
-func (s sourceSelector) cannotJoinCeph(ctx context.Context, prefix string) bool {
-	return s.facts.Node.Role == lifecycle.Storage && s.backups.LacksRequired(ctx, prefix)
+// backupLacksCephFiles reports whether the node is a storage node, and the backup has only a part of its files.
+func (s backupSelector) backupLacksCephFiles(ctx context.Context, prefix string) bool {
+	return s.facts.Node.Role == lifecycle.Storage && s.backups.LacksRequiredPaths(ctx, prefix)
 }
 
-func (s sourceSelector) listCandidates(ctx context.Context, canKeep bool) (all []string) {
+func (s backupSelector) listCandidates(ctx context.Context, canKeep bool) (all []string) {
 	if canKeep {
 		all = append(all, CurrentFiles)
 	}
-	prefixes := slices.DeleteFunc(s.files.Prefixes(), func(prefix string) bool { return s.cannotJoinCeph(ctx, prefix) })
+	prefixes := slices.DeleteFunc(s.files.BackupPrefixes(), func(prefix string) bool { return s.backupLacksCephFiles(ctx, prefix) })
 	if i := slices.Index(prefixes, s.files.Source); i > 0 {
 		prefixes = slices.Concat(prefixes[i:i+1], prefixes[:i], prefixes[i+1:])
 	}

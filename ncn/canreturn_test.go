@@ -41,7 +41,7 @@ func requireNotErased(t *testing.T, w *fakes.Cluster, node string) {
 	require.False(t, slices.ContainsFunc(w.Calls(), func(c fakes.Call) bool {
 		return c.Host == node && (c.Name == "ncn.wipe-start" || c.Op == fakes.PowerSet || c.Op == fakes.EtcdChange)
 	}))
-	boot, err := w.Power().Boot(t.Context(), bmcOfNode(w, node))
+	boot, err := w.Power().BootOverride(t.Context(), bmcOfNode(w, node))
 	require.NoError(t, err)
 	require.NotEqual(t, power.PXE, boot.Device)
 }
@@ -53,7 +53,7 @@ func removeFirstImages(w *fakes.Cluster) {
 
 func stopBalancers(w *fakes.Cluster, except string) {
 	for _, m := range w.Machines() {
-		m.SetService("keepalived.service", m.Name() == except)
+		m.SetServiceEnabled("keepalived.service", m.Name() == except)
 	}
 }
 
@@ -181,7 +181,7 @@ func TestRebootWithErasingNeedsTheSources(t *testing.T) {
 	withAllRoles(t, "of a node that is off", func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		w.AllowArmed(node)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, node)))
-		require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine(node).XName()))
+		require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()))
 		p, err := s.Host(node).Plan(t.Context(), ncn.OpReboot, ncn.AllowErase())
 		require.NoError(t, err)
 		require.NoError(t, power.TurnOff(t.Context(), w.Power(), bmcOfNode(w, "ncn-s001")))

@@ -17,7 +17,7 @@ func StorageConfiguration(name string) Option {
 	return optionFunc(func(o *options) { o.spec.StorageConfiguration = name })
 }
 
-func (p *planner) checkConfigurationExists(ctx context.Context) error {
+func (p *planner) checkCFSConfigurationExists(ctx context.Context) error {
 	name := p.spec.Configuration
 	if name == "" {
 		return nil
@@ -35,8 +35,8 @@ func (p *planner) checkConfigurationExists(ctx context.Context) error {
 	return err
 }
 
-// desiredConfigurationStep follows docs-csm, set-bss-images-cfs-config.yaml. A node that already runs its new system will not boot again, so CFS configures it immediately.
-func (p *planner) desiredConfigurationStep() lifecycle.Step {
+// setCFSConfigurationStep follows docs-csm, set-bss-images-cfs-config.yaml. A node that already runs its new system will not boot again, so CFS configures it immediately.
+func (p *planner) setCFSConfigurationStep() lifecycle.Step {
 	node, name := p.facts.Node, p.spec.Configuration
 	atOnce, when := p.facts.Finishes || p.facts.UpToDate, " after its boot"
 	if atOnce {

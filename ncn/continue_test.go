@@ -111,10 +111,10 @@ func TestContinueReturnsANodeThatARebootHasLeftOff(t *testing.T) {
 		}, nil)
 		jobs := newJobService(w.Site())
 		require.Error(t, jobs.Run(t.Context(), ncn.Spec{Op: ncn.OpReboot, Hosts: threeWorkers[:2]}, job.WithID("job")))
-		require.False(t, w.Machine("ncn-w001").Up())
+		require.False(t, w.Machine("ncn-w001").IsUp())
 		w.OnCall(nil, nil)
 		continueJob(t, jobs)
-		require.True(t, w.Machine("ncn-w001").Up())
+		require.True(t, w.Machine("ncn-w001").IsUp())
 		require.False(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 	})
 }

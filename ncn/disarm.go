@@ -25,8 +25,8 @@ func (s *Site) findOpenRun(ctx context.Context, node string) (string, error) {
 	return heads[i].Run, err
 }
 
-// whileNotDriven calls f while holding the lease of the node's open run, so that no program can continue the run. If a program is driving the run, the error is a Conflict with a [lifecycle.LockedError].
-func (s *Site) whileNotDriven(ctx context.Context, node, run string, f func(context.Context) error) error {
+// withOpenRunLease calls f while holding the lease of the node's open run, so that no program can continue the run. If a program is driving the run, the error is a Conflict with a [lifecycle.LockedError].
+func (s *Site) withOpenRunLease(ctx context.Context, node, run string, f func(context.Context) error) error {
 	lease, err := s.Journal.Acquire(ctx, node, run, lifecycle.DefaultOwner())
 	if err != nil {
 		return err
@@ -35,12 +35,12 @@ func (s *Site) whileNotDriven(ctx context.Context, node, run string, f func(cont
 	return f(ctx)
 }
 
-// checkNotDriven refuses nodes whose open run is being driven.
-func (s *Site) checkNotDriven(ctx context.Context, nodes []string) error {
+// checkNoActiveRun refuses nodes whose open run is being driven.
+func (s *Site) checkNoActiveRun(ctx context.Context, nodes []string) error {
 	for _, node := range nodes {
 		run, err := s.findOpenRun(ctx, node)
 		if err == nil && run != "" {
-			err = s.whileNotDriven(ctx, node, run, func(context.Context) error { return nil })
+			err = s.withOpenRunLease(ctx, node, run, func(context.Context) error { return nil })
 		}
 		if err != nil {
 			return err
@@ -54,18 +54,18 @@ func (r *factReader) findInterruptedRun(ctx context.Context) (err error) {
 	if r.facts.HeldBy, err = r.site.findOpenRun(ctx, node); err != nil || r.facts.HeldBy == "" {
 		return err
 	}
-	return r.site.checkNotDriven(ctx, []string{node})
+	return r.site.checkNoActiveRun(ctx, []string{node})
 }
 
-// useSeparateLock gives a disarm plan a separate lock. Each of its steps takes the node's lock only while it runs.
-func (p *planner) useSeparateLock(plan *lifecycle.Plan) {
+// useSeparateDisarmLock gives a disarm plan a separate lock. Each of its steps takes the node's lock only while it runs.
+func (p *planner) useSeparateDisarmLock(plan *lifecycle.Plan) {
 	if p.facts.HeldBy == "" || isNil(p.site.Journal) {
 		return
 	}
 	plan.Lock = "disarm_" + plan.Target
 	for i, s := range plan.Steps {
 		plan.Steps[i].Do = func(ctx context.Context) error {
-			return p.site.whileNotDriven(ctx, p.facts.Node.Name, p.facts.HeldBy, s.Do)
+			return p.site.withOpenRunLease(ctx, p.facts.Node.Name, p.facts.HeldBy, s.Do)
 		}
 	}
 }

@@ -37,17 +37,17 @@ func PredictDrain(ctx context.Context, h Host, opts ...Option) (*kube.Prediction
 }
 
 func predictDrain(ctx context.Context, h Host, o options) (*kube.Prediction, error) {
-	err := o.checkOnlyField("WithDrain and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
-	if err := cmp.Or(err, h.checkSite(), h.site.requireTransports(viaKube)); err != nil {
+	err := o.rejectAllButOption("WithDrain and a role", func(s *Spec) { s.Role, s.Drain = "", nil })
+	if err := cmp.Or(err, h.checkSiteHasInventory(), h.site.requireTransports(viaKube)); err != nil {
 		return nil, err
 	}
 	o.spec.Op = OpDrain
 	p := newPlanner(h.site, o.spec, hooks{})
-	if err := p.findNode(ctx, h.Name); err != nil {
+	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return nil, err
 	}
 	if _, err := p.selectProcedure(); err != nil {
 		return nil, err
 	}
-	return p.newNode().drain.Predict(ctx)
+	return p.newNodeComponents().drain.Predict(ctx)
 }

@@ -45,13 +45,13 @@ func TestDrainAndUncordon(t *testing.T) {
 		host := w.Site().Host("ncn-w001")
 		p, err := ncn.PredictDrain(t.Context(), host)
 		require.NoError(t, err)
-		require.False(t, p.IsEmpty())
+		require.False(t, p.IsNodeDrained())
 
 		require.NoError(t, ncn.Drain(t.Context(), host))
 		require.True(t, kubeNode(t, k, "ncn-w001").Unschedulable)
 		p, err = ncn.PredictDrain(t.Context(), host)
 		require.NoError(t, err)
-		require.True(t, p.IsEmpty())
+		require.True(t, p.IsNodeDrained())
 		out, err := w.Site().UnavailableNodes(t.Context())
 		require.NoError(t, err)
 		require.Len(t, out, 1)
@@ -388,12 +388,12 @@ func TestPreAndPostRebuild(t *testing.T) {
 	runOnFakeCluster(t, func(t *testing.T, w *fakes.Cluster, k memkube.Admin) {
 		site := w.Site()
 		host := site.Host("ncn-w001")
-		images := w.Machine("ncn-w002").Images()
+		images := w.Machine("ncn-w002").PulledImages()
 		require.NoError(t, ncn.PreRebuild(t.Context(), host))
-		require.Greater(t, len(w.Machine("ncn-w002").Images()), len(images))
+		require.Greater(t, len(w.Machine("ncn-w002").PulledImages()), len(images))
 		require.NoError(t, ncn.Backup(t.Context(), host))
 		require.NoError(t, ncn.Drain(t.Context(), host))
-		w.SetProjector("ncn-w001", "")
+		w.SetCPSPodState("ncn-w001", "")
 
 		require.NoError(t, ncn.PostRebuildKube(t.Context(), host))
 		list, err := site.CPS.Projectors(t.Context(), "ncn-w001")
@@ -413,7 +413,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 	}{
 		"an image that cannot be had": {func(w *fakes.Cluster, _ memkube.Admin) {
 			images, _ := services.NexusImages(t.Context(), w.Kube())
-			w.RefuseImage(images[0])
+			w.FailImagePull(images[0])
 		}, "ncn-w00"},
 		"a Postgres without a leader": {func(_ *fakes.Cluster, k memkube.Admin) {
 			for _, p := range k.Pods() {
@@ -425,7 +425,7 @@ func TestRebuildWaitsForServices(t *testing.T) {
 			}
 		}, "leader"},
 		"a configuration that failed": {func(w *fakes.Cluster, _ memkube.Admin) {
-			w.SetComponent(w.Machine("ncn-w001").XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
+			w.SetCFSComponent(w.Machine("ncn-w001").XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x", Errors: 3})
 		}, "3"},
 	} {
 		t.Run(name, func(t *testing.T) {

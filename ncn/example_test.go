@@ -116,7 +116,7 @@ func ExampleWipe() {
 func ExampleValidate() {
 	ctx := context.Background()
 	w := newFastCluster(fakes.Layout{Workers: 1})
-	w.FailTest("ncn-w001", "bgp-neighbor")
+	w.FailGossTest("ncn-w001", "bgp-neighbor")
 	err := ncn.Validate(ctx, withShortWaits(w.Site()).Host("ncn-w001"), ncn.WithValidation(ncn.ValidateArgs{Once: true}),
 		ncn.WithReport(func(r *ncn.Report) {
 			for _, test := range r.Failed() {
@@ -137,11 +137,11 @@ func ExamplePostRebuild() {
 	dir, _ := os.MkdirTemp("", "docs")
 	defer func() { _ = os.RemoveAll(dir) }()
 	rpm := filepath.Join(dir, "docs-csm-latest.noarch.rpm")
-	_ = os.WriteFile(rpm, fakes.RPM("docs-csm", "1.5.12", "1", "noarch"), 0o600)
+	_ = os.WriteFile(rpm, fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch"), 0o600)
 
 	err := ncn.PostRebuild(ctx, withShortWaits(w.Site()).Host("ncn-s001"), ncn.DocsPackage(rpm))
 	fmt.Println("error:", err)
-	fmt.Println(w.Machine("ncn-s001").Package("docs-csm"))
+	fmt.Println(w.Machine("ncn-s001").InstalledPackage("docs-csm"))
 	// Output:
 	// error: <nil>
 	// docs-csm-1.5.12-1.noarch true

@@ -46,7 +46,7 @@ func TestDeadNodeGetsTheStepsOfTheSite(t *testing.T) {
 		p.writeFile("mine")
 		p.mustRunVerbs(ncn.Backup)
 		before, after := p.addCommands()
-		p.AddConfiguration(nextConfiguration)
+		p.AddCFSConfiguration(nextConfiguration)
 		p.crashNode()
 		opts := []ncn.Option{ncn.Unreachable(), ncn.Configuration(nextConfiguration)}
 		plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, append(opts, roleByName(p.name))...)
@@ -89,7 +89,7 @@ func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
 		p.writeFile("mine")
 		before, after := p.addCommands()
 		p.site.Timeouts.Validation = time.Minute
-		p.FailTest(p.name, "clock-skew")
+		p.FailGossTest(p.name, "clock-skew")
 		kubernetes, storage := fakes.CSM16.NextImages()
 		image, finish := ncn.Image(kubernetes.Path, kubernetes.Version), ncn.PostRebuildKube
 		if p.isStorage() {
@@ -110,16 +110,16 @@ func TestFinishingByHandRunsTheCommandsAndErasesNothing(t *testing.T) {
 func TestContinuedRebootIsValidated(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.site.Timeouts.Validation = time.Minute
-		p.FailTest(p.name, "clock-skew")
+		p.FailGossTest(p.name, "clock-skew")
 		require.Error(t, p.continueJob(p.failJobAt("validate", ncn.Spec{Op: ncn.OpReboot})))
 	})
 }
 
 func TestFinishingSetsAMissedConfiguration(t *testing.T) {
 	runOnEachRoleOfCSM16(t, func(t *testing.T, p *nodeFixture) {
-		p.AddConfiguration(nextConfiguration)
+		p.AddCFSConfiguration(nextConfiguration)
 		jobs, id := p.failJobAt("restore", ncn.Spec{Op: ncn.OpRebuild, Configuration: nextConfiguration})
-		p.SetComponent(p.machine.XName(), services.Component{Enabled: true, Desired: "old", Status: services.FullyConfigured})
+		p.SetCFSComponent(p.machine.XName(), services.Component{Enabled: true, Desired: "old", Status: services.FullyConfigured})
 		require.NoError(t, p.continueJob(jobs, id))
 		p.requireConfigured(nextConfiguration)
 		require.Equal(t, 2, p.machine.Generation())
@@ -130,7 +130,7 @@ func TestUpToDateNodeGetsTheConfigurationAndNoCommands(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 		p.mustRunVerbs(ncn.Rebuild)
 		before, after := p.addCommands()
-		p.AddConfiguration(nextConfiguration)
+		p.AddCFSConfiguration(nextConfiguration)
 		require.NoError(t, ncn.Upgrade(t.Context(), p.site, []string{p.name}, ncn.Configuration(nextConfiguration)))
 		p.requireConfigured(nextConfiguration)
 		require.Equal(t, 2, p.machine.Generation())
@@ -144,7 +144,7 @@ func TestWorkerThatServesNobodyNeedsNoOtherTargets(t *testing.T) {
 			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
 				p.mustRunVerbs(ncn.Backup)
 				takeOut(p)
-				p.ProjectByISCSI("ncn-w001", p.name)
+				p.EnableISCSIProjection("ncn-w001", p.name)
 				putFile(t, p.Cluster, p.name, "/opt/cray/shasta/cos/bin/prechecks_for_worker_reboots", "exit 1\n")
 				plan, err := p.site.Host(p.name).Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.Unreachable())
 				require.NoError(t, err)
@@ -163,7 +163,7 @@ func TestDeadMasterGetsTheDocsFromItsBackup(t *testing.T) {
 		p.replaceDisks()
 		require.NoError(t, p.runVerb(ncn.Rebuild, ncn.Unreachable()))
 		for _, master := range []string{"ncn-m001", "ncn-m002"} {
-			_, has := p.Machine(master).Package("docs-csm")
+			_, has := p.Machine(master).InstalledPackage("docs-csm")
 			require.True(t, has, master)
 		}
 	})
@@ -271,7 +271,7 @@ func TestRebuildOutlastsAnOutageOfHSMSCSDOrCPS(t *testing.T) {
 	for _, service := range []string{"hsm.locks", "credentials.", "cps."} {
 		t.Run(service, func(t *testing.T) {
 			runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
-				p.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
+				p.EnableDVSProjection("ncn-w001", "ncn-w002", "ncn-w003")
 				p.site.PollInterval, p.site.Credentials = 20*time.Second, credentialsFunc(p.BMCCredential)
 				p.site.Power = power.Guard(vaultedPower{p.site.Power, p.site.Credentials}, p.Locks())
 				startOutageAfterWipe(p.Cluster, service, time.Hour)
@@ -346,7 +346,7 @@ func TestRepairOfAnUnfinishedNodeRunsTheLastCommand(t *testing.T) {
 
 func TestSeparateVerbsRenewISCSISessions(t *testing.T) {
 	runOnNode(t, fakes.CSM16, "ncn-w002", func(t *testing.T, p *nodeFixture) {
-		p.ProjectByISCSI("ncn-w001", "ncn-w002", "ncn-w003")
+		p.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
 		renew, renewed := siteCommand(p.Cluster, "iscsi-sessions")
 		p.site.AfterNode = []ncn.NodeCommand{renew}
 		p.reinstallWithoutRestore()

@@ -124,8 +124,8 @@ type restartState struct {
 
 func (r restartState) isInService() bool { return !r.Off && !r.Wiped && !r.Armed }
 
-// erasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.
-func (f Facts) erasedAtBoot() []Disk {
+// disksErasedAtBoot returns the disks on which the next boot installs the system, or destroys OSDs.
+func (f Facts) disksErasedAtBoot() []Disk {
 	if f.OSDs != nil {
 		return slices.Concat(f.System, f.Kept)
 	}
@@ -138,9 +138,9 @@ func (f Facts) erasedAtBoot() []Disk {
 func (f Facts) nextImage(wanted *bss.Image) string {
 	switch {
 	case wanted != nil:
-		return boot.ImagePath(wanted.MetalServer(""))
+		return boot.ImagePathFromURL(wanted.MetalServerURL(""))
 	case f.Previous != nil:
-		return boot.ImageOf(f.Previous.Params)
+		return boot.ImageFromCmdline(f.Previous.Params)
 	}
 	return ""
 }
@@ -150,8 +150,10 @@ func (f Facts) installsSystem(op Op) bool {
 	return op.Erases() || f.Armed || f.AwaitsInstall
 }
 
-// usesTransport reports whether the plan uses an optional transport, which the site had at planning.
-func (f Facts) usesTransport(field string) bool { return slices.Contains(f.OptionalTransports, field) }
+// usesOptionalTransport reports whether the plan uses an optional transport, which the site had at planning.
+func (f Facts) usesOptionalTransport(field string) bool {
+	return slices.Contains(f.OptionalTransports, field)
+}
 
 // newMachine returns the node, with the identity that it had at planning.
 func (f Facts) newMachine(s *Site) machine.Machine {

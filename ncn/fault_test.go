@@ -20,7 +20,7 @@ import (
 func isArmed(t *testing.T, w *fakes.Cluster, node string) bool {
 	e, err := w.BSS().Get(t.Context(), w.Machine(node).XName())
 	require.NoError(t, err)
-	return bss.IsArmed(e)
+	return bss.IsDiskWipeArmed(e)
 }
 
 func countCalls(w *fakes.Cluster, op fakes.Op, detail string) int {
@@ -68,7 +68,7 @@ func TestRebuildRecoversFromFaults(t *testing.T) {
 					site := w.Site()
 					site.NewID = func() string { return "run-1" }
 					require.NoError(t, planAndRunRebuild(t.Context(), w, site, func() { arm(w) }))
-					snapshot = w.Snapshot(node)
+					snapshot = w.DescribeNodeState(node)
 				})
 				return snapshot
 			}
@@ -225,7 +225,7 @@ func TestDriverThatWakesTooLate(t *testing.T) {
 						return nil
 					}
 					took = true
-					first.Expire()
+					first.ExpireLeases()
 					return lifecycle.Resume(t.Context(), "run-1", ncn.Planner(site), lifecycle.WithJournal(second))
 				})
 				require.Error(t, planAndRunRebuild(t.Context(), w, site, nil, lifecycle.WithJournal(first)))
@@ -248,7 +248,7 @@ func TestWipeThatArrivesAfterACancel(t *testing.T) {
 		first, second := w.Journal().Controller("first"), w.Journal().Controller("second")
 		inService := ""
 		pauseInWipe(w, func() error {
-			first.Expire()
+			first.ExpireLeases()
 			require.NoError(t, lifecycle.Cancel(t.Context(), "run-1", ncn.Planner(site), "it hangs", lifecycle.WithJournal(second)))
 			inService = w.Machine("ncn-w001").ProbeSignature("/dev/sdc")
 			return nil

@@ -19,9 +19,9 @@ import (
 // Errors: Precondition (names the blocker), Invalid, NotFound, Unavailable.
 func MayGoDown(ctx context.Context, h Host, opts ...Option) error {
 	o := newOptions(opts)
-	gates, node, err := h.findGates(ctx, o.spec.Drain)
-	if err = cmp.Or(err, o.checkOnlyField("WithDrain", func(s *Spec) { s.Drain = nil })); err == nil {
-		err = gates.CheckCanStart(ctx, node)
+	gates, node, err := h.resolveGatesAndNode(ctx, o.spec.Drain)
+	if err = cmp.Or(err, o.rejectAllButOption("WithDrain", func(s *Spec) { s.Drain = nil })); err == nil {
+		err = gates.CheckCanStartMaintenance(ctx, node)
 	}
 	if err == nil {
 		err = gates.CheckEvictable(ctx, node)
@@ -51,19 +51,19 @@ func CanReturn(ctx context.Context, h Host, opts ...Option) error {
 }
 
 func canReturn(ctx context.Context, h Host, o options) error {
-	err := o.checkOnlyField("Image", func(s *Spec) { s.Image = nil })
-	if err := cmp.Or(err, h.checkSite(), h.site.requireTransports(viaExec, viaPower, viaBSS)); err != nil {
+	err := o.rejectAllButOption("Image", func(s *Spec) { s.Image = nil })
+	if err := cmp.Or(err, h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaPower, viaBSS)); err != nil {
 		return err
 	}
 	o.spec.Op = OpRebuild
 	p := newPlanner(h.site, o.spec, hooks{})
-	if err := p.findNode(ctx, h.Name); err != nil {
+	if err := p.findAndSetNode(ctx, h.Name); err != nil {
 		return err
 	}
 	if id, err := p.facts.newMachine(p.site).Inspect(ctx); err == nil {
 		p.facts.Boot = id.Boot
 	}
-	check := p.newNode().returnGate
+	check := p.newNodeComponents().returnGate
 	check.ChecksPods = true
 	return check.CanReinstall(ctx)
 }
@@ -73,7 +73,7 @@ func canReturn(ctx context.Context, h Host, o options) error {
 //
 // Errors: Precondition (names the condition that does not hold), Invalid, NotFound, Unavailable.
 func IsBack(ctx context.Context, h Host) error {
-	gates, node, err := h.findGates(ctx, nil)
+	gates, node, err := h.resolveGatesAndNode(ctx, nil)
 	if err == nil {
 		err = gates.IsBack(ctx, node)
 	}
@@ -93,48 +93,48 @@ func (h Host) WaitUntilUp(ctx context.Context) error {
 		})
 	}
 	if err == nil {
-		err = newFencedSite(h.site).newGate(nil).WaitUp(ctx, node, h.site.Timeouts.bootTimeout())
+		err = newFencedSite(h.site).newSafetyGates(nil).WaitNodeStablyUp(ctx, node, h.site.Timeouts.bootTimeout())
 	}
 	return lifecycle.Wrap(err, "ncn.WaitUntilUp", h.Name)
 }
 
 // resolveNode returns the node of a host whose site can run commands.
 func (h Host) resolveNode(ctx context.Context) (lifecycle.Node, error) {
-	if err := cmp.Or(h.checkSite(), h.site.requireTransports(viaExec)); err != nil {
+	if err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec)); err != nil {
 		return lifecycle.Node{}, err
 	}
 	return h.site.findNode(ctx, h.Name)
 }
 
-func (h Host) findGates(ctx context.Context, drain *DrainArgs) (gate.Cluster, lifecycle.Node, error) {
+func (h Host) resolveGatesAndNode(ctx context.Context, drain *DrainArgs) (gate.Cluster, lifecycle.Node, error) {
 	node, err := h.resolveNode(ctx)
 	if err == nil {
-		err = h.site.requireTransports(h.site.gateTransports(node.Role)...)
+		err = h.site.requireTransports(h.site.transportsNeededByGates(node.Role)...)
 	}
 	if err != nil {
 		return gate.Cluster{}, node, err
 	}
-	return newFencedSite(h.site).newGate(drain), node, nil
+	return newFencedSite(h.site).newSafetyGates(drain), node, nil
 }
 
-// gateTransports returns the transports that the gates need. At a site with BSS, etcd runs outside Kubernetes.
-func (s *Site) gateTransports(role lifecycle.Role) []string {
+// transportsNeededByGates returns the transports that the gates need. At a site with BSS, etcd runs outside Kubernetes.
+func (s *Site) transportsNeededByGates(role lifecycle.Role) []string {
 	if role == lifecycle.Master && !isNil(s.BSS) {
 		return []string{viaExec, viaKube, viaEtcd}
 	}
 	return []string{viaExec, viaKube}
 }
 
-// newGate returns the gates of a fenced site. drain may be nil.
-func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
+// newSafetyGates returns the gates of a fenced site. drain may be nil.
+func (s *Site) newSafetyGates(drain *DrainArgs) gate.Cluster {
 	g := gate.Cluster{
 		Inventory: s.Inventory, Kube: s.Kube, Etcd: s.Etcd, PollInterval: s.pollInterval(), MinUptime: 6 * s.settleTime(),
 		Drain: []kube.Option{kube.WithPolicy(drain.policyOrDefault()), kube.WithPollInterval(s.PollInterval), kube.SkipStrandedPods()},
-		Ceph:  s.newCephClient().HostStatus, HasEnded: s.hasEnded, Timeouts: s.Timeouts.stepTimeouts(),
+		Ceph:  s.newCephClient().HostStatus, HasEnded: s.hasRunEnded, Timeouts: s.Timeouts.stepTimeouts(),
 	}
 	if s.Exec != nil {
 		g.Inspect = func(ctx context.Context, node lifecycle.Node) (gate.Machine, error) {
-			id, err := s.newMachine(node).Identify(ctx)
+			id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
 			return gate.Machine{
 				BootID: id.Boot, Stopping: id.Stopping, Wiped: id.Wiped != "", RunsCeph: id.Ceph != "",
 				EtcdRuns: id.Etcd == "running", EtcdStopped: id.Etcd == "stopped",
@@ -143,11 +143,11 @@ func (s *Site) newGate(drain *DrainArgs) gate.Cluster {
 	}
 	if s.HealthCommand != "" && !s.isWaived(waiveHealthCommand) {
 		g.CheckHealth = func(ctx context.Context, node lifecycle.Node) error {
-			out, err := machine.Probe(ctx, func(ctx context.Context) (lifecycle.Result, error) {
+			out, err := machine.QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
 				return s.Exec.Run(ctx, node, lifecycle.Command{Name: "site.health", Script: s.HealthCommand, ReadOnly: true})
 			})
 			if err != nil && len(out.Stdout) > 0 {
-				return fmt.Errorf("%s: %w", printable.Line(string(out.Stdout), 500), err)
+				return fmt.Errorf("%s: %w", printable.SanitizeLine(string(out.Stdout), 500), err)
 			}
 			return err
 		}
@@ -167,11 +167,11 @@ func (s *Site) kindOfEndedRun(ctx context.Context, run string) string {
 	return status.Kind
 }
 
-func (s *Site) hasEnded(ctx context.Context, run string) bool {
+func (s *Site) hasRunEnded(ctx context.Context, run string) bool {
 	return s.kindOfEndedRun(ctx, run) != ""
 }
 
-func (s *Site) hasUnknownOutcome(ctx context.Context, run string) bool {
+func (s *Site) isRestartOutcomeUnknown(ctx context.Context, run string) bool {
 	status, err := lifecycle.StatusOf(ctx, s.Journal, run)
-	return err != nil || status.State == lifecycle.StateUnknown && opOfKind(status.Kind).restartsInPlace()
+	return err != nil || status.State == lifecycle.StateUnknown && opOfKind(status.Kind).isRebootOrMaintain()
 }

@@ -159,7 +159,7 @@ func TestHardPowerOffRechecksGate(t *testing.T) {
 			return nil
 		}, nil)
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Precondition)
-		require.True(t, w.Machine(node).Up())
+		require.True(t, w.Machine(node).IsUp())
 		require.Equal(t, boot, w.Machine(node).BootID())
 	}, aMaster, aStorage)
 }
@@ -268,7 +268,7 @@ func TestNodeThatBootedFromDiskGetsNoForeignKernel(t *testing.T) {
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "on" {
 				last = c.By.Step
-				override, err := w.Power().Boot(t.Context(), power.BMC{Host: m.BMC()})
+				override, err := w.Power().BootOverride(t.Context(), power.BMC{Host: m.BMC()})
 				assert.NoError(t, err) //nolint:testifylint // in a callback
 				assert.Equal(t, power.Disk, override.Device)
 			}

@@ -40,7 +40,7 @@ func drainByHand(t *testing.T, w *fakes.Cluster, h ncn.Host) ncn.Host {
 func armByHand(t *testing.T, w *fakes.Cluster, node string) {
 	t.Helper()
 	w.AllowArmed(node)
-	require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine(node).XName()))
+	require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()))
 }
 
 // stopVerbAfter returns a run that is open after the step.
@@ -88,7 +88,7 @@ func measureMinimum(w *fakes.Cluster, measure func() int, f func()) int {
 		case <-done:
 			return low
 		case <-time.After(2 * time.Second):
-			w.Advance()
+			w.RunDueTimers()
 		}
 	}
 }
@@ -141,7 +141,7 @@ func TestRebootJobRespectsDisruptionBudgets(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, _ string) {
 		running := func() (n int) {
 			for _, p := range w.Kubernetes().Pods() {
-				if strings.HasPrefix(p.Name, "cray-bos-etcd") && p.Node != "" && w.Machine(p.Node).Up() {
+				if strings.HasPrefix(p.Name, "cray-bos-etcd") && p.Node != "" && w.Machine(p.Node).IsUp() {
 					n++
 				}
 			}
@@ -211,7 +211,7 @@ func TestRunWithoutItsLockTakesNothingDown(t *testing.T) {
 		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Precondition)
 		require.Zero(t, countCalls(w, fakes.PowerSet, ""))
 
-		_, err := kube.Lock(t.Context(), w.Kube(), "lifecycle-master-nodes", kube.LockHolder{Owner: run, Node: node})
+		_, err := kube.TryLock(t.Context(), w.Kube(), "lifecycle-master-nodes", kube.LockHolder{Owner: run, Node: node})
 		require.NoError(t, err)
 		require.NoError(t, ncn.Reboot(t.Context(), s.Host(node)), "the lock of an ended run is void")
 	}, aMaster)
@@ -248,10 +248,10 @@ func TestAWipedMasterIsNotPromoted(t *testing.T) {
 func TestANodesOwnFaultDoesNotForbidItsRebuild(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
 		if node == aStorage {
-			w.Machine(node).SetService("ceph.target", false)
+			w.Machine(node).SetServiceEnabled("ceph.target", false)
 		} else {
 			w.Kubernetes().StopKubelet(node)
-			w.Machine(node).SetService("etcd.service", false)
+			w.Machine(node).SetServiceEnabled("etcd.service", false)
 		}
 		time.Sleep(time.Hour)
 		require.ErrorIs(t, ncn.IsBack(t.Context(), s.Host(node)), lifecycle.Precondition)
@@ -321,13 +321,13 @@ func TestPowerOffChecksGate(t *testing.T) {
 			require.ErrorIs(t, verb(t.Context(), s.Host(node)), lifecycle.Precondition)
 		}
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node), ncn.Force("why not")), lifecycle.Invalid)
-		require.True(t, w.Machine(node).Up())
+		require.True(t, w.Machine(node).IsUp())
 
 		s.Kube, s.Etcd = nil, nil
 		require.NoError(t, ncn.PowerOn(t.Context(), s.Host(neighbourOf(node))))
 		time.Sleep(time.Hour)
 		require.NoError(t, ncn.PowerOff(t.Context(), s.Host(node), ncn.Force("smoke")))
-		require.False(t, w.Machine(node).Up())
+		require.False(t, w.Machine(node).IsUp())
 		armByHand(t, w, node)
 		require.ErrorIs(t, ncn.PowerOn(t.Context(), s.Host(node)), lifecycle.Precondition)
 	}, aWorker, aMaster, aStorage)

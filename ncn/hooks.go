@@ -16,33 +16,33 @@ import (
 //
 // The steps are built with the plan, and again when its run is resumed: give the same option to [Site.Resume] or [Planner]. A run whose steps differ is not resumed.
 func Before(step string, steps func(host string) []lifecycle.Step) Option {
-	return insertion{step: step, steps: steps}
+	return stepInsertion{step: step, steps: steps}
 }
 
 // After is [Before] for steps right after the step with that ID, such as "key-pods".
 func After(step string, steps func(host string) []lifecycle.Step) Option {
-	return insertion{step: step, after: true, steps: steps}
+	return stepInsertion{step: step, after: true, steps: steps}
 }
 
-// insertion is a set of the caller's own steps, and their place in a plan.
-type insertion struct {
+// stepInsertion is a set of the caller's own steps, and their place in a plan.
+type stepInsertion struct {
 	step  string
 	after bool
 	steps func(host string) []lifecycle.Step
 }
 
-func (i insertion) apply(o *options) { o.hooks.insert = append(o.hooks.insert, i) }
+func (i stepInsertion) apply(o *options) { o.hooks.insert = append(o.hooks.insert, i) }
 
 // hooks are the caller's functions, which the journal cannot store.
 type hooks struct {
-	insert []insertion
+	insert []stepInsertion
 	report []func(*Report)
 	// shared hooks serve plans of several operations or roles, and apply where they fit.
 	shared bool
 }
 
-// insertInto adds the caller's steps to a plan.
-func (h hooks) insertInto(p *lifecycle.Plan) error {
+// insertCustomSteps adds the caller's steps to a plan.
+func (h hooks) insertCustomSteps(p *lifecycle.Plan) error {
 	behind := map[string]string{} // by step ID: the last step that was inserted after it
 	for _, i := range h.insert {
 		if i.steps == nil {
@@ -67,8 +67,8 @@ func (h hooks) insertInto(p *lifecycle.Plan) error {
 	return nil
 }
 
-// checkUsable refuses hooks that the operation would never call.
-func (h hooks) checkUsable(op Op) error {
+// checkApplicableToOp refuses hooks that the operation would never call.
+func (h hooks) checkApplicableToOp(op Op) error {
 	if len(h.report) > 0 && !h.shared && !op.UsesField("validate") {
 		return lifecycle.Invalid.Errorf("the operation %s runs no tests; remove the option WithReport", op)
 	}

@@ -38,9 +38,9 @@ func (s HostKeySource) Check() error {
 		s, HostKeyFirstBoot, HostKeyAnnounced, HostKeyCA)
 }
 
-// planHostKey permits a new host key if the plan leads to a new installation. It refuses a plan whose
+// planHostKeyChange permits a new host key if the plan leads to a new installation. It refuses a plan whose
 // new host key could not be accepted.
-func (r *factReader) planHostKey(ctx context.Context) error {
+func (r *factReader) planHostKeyChange(ctx context.Context) error {
 	if !r.facts.installsSystem(r.spec.Op) || r.facts.Finishes {
 		return nil
 	}
@@ -52,10 +52,10 @@ func (r *factReader) planHostKey(ctx context.Context) error {
 		return lifecycle.Invalid.Errorf(
 			"Site.Exec could not store the node's new host key; implement lifecycle.HostKeyKeeper")
 	}
-	change := HostKeyChange{Old: boot.Fingerprint(id.HostKey), UUID: id.UUID}
+	change := HostKeyChange{Old: boot.SSHKeyFingerprint(id.HostKey), UUID: id.UUID}
 	if id.Boot == "" {
 		last, bmc := r.files.Last, boot.BMC{Power: r.site.Power, Machine: r.newMachine()}
-		isSameBoard, err := bmc.Identify(ctx, r.site.Inventory, last.UUID)
+		isSameBoard, err := bmc.VerifyBelongsToNode(ctx, r.site.Inventory, last.UUID)
 		if err != nil {
 			return err
 		}

@@ -47,7 +47,7 @@ func runHostKeyTest(t *testing.T, name, node string, phoneHome bool, f func(*tes
 func (s *hostKeyFixture) Run(ctx context.Context, n lifecycle.Node, c lifecycle.Command) (lifecycle.Result, error) {
 	certified := n.Name == s.host.Name && s.machine.Generation() <= s.signed
 	if certified {
-		c.HostKeys = []string{s.machine.AuthorizedKey()}
+		c.HostKeys = []string{s.machine.PublicHostKey()}
 	}
 	r, err := s.Exec().Run(ctx, n, c)
 	r.HostCertified = certified
@@ -75,7 +75,7 @@ func (s *hostKeyFixture) forgeInspectLine(line string) {
 
 // mismatchKey makes the known key differ from the machine's.
 func (s *hostKeyFixture) mismatchKey() {
-	other := []string{s.Machine("ncn-m001").AuthorizedKey()}
+	other := []string{s.Machine("ncn-m001").PublicHostKey()}
 	require.NoError(s.t, s.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(s.t.Context(), lifecycle.Node{Name: s.host.Name}, other))
 }
 
@@ -88,7 +88,7 @@ func (s *hostKeyFixture) beforeStep(step string, f func()) {
 }
 
 func (s *hostKeyFixture) hostKeyFingerprint() string {
-	key, err := base64.StdEncoding.DecodeString(strings.Fields(s.machine.AuthorizedKey())[1])
+	key, err := base64.StdEncoding.DecodeString(strings.Fields(s.machine.PublicHostKey())[1])
 	require.NoError(s.t, err)
 	sum := sha256.Sum256(key)
 	return "SHA256:" + base64.RawStdEncoding.EncodeToString(sum[:])
@@ -114,7 +114,7 @@ func (s *hostKeyFixture) hostKeyStepRemark() (text string) {
 
 func (s *hostKeyFixture) requireNewKey(old string) {
 	s.t.Helper()
-	require.Equal(s.t, []string{s.machine.AuthorizedKey()}, s.stored)
+	require.Equal(s.t, []string{s.machine.PublicHostKey()}, s.stored)
 	require.Equal(s.t, "host key "+s.hostKeyFingerprint()+", was "+old, s.hostKeyStepRemark())
 }
 
@@ -189,7 +189,7 @@ func TestImpostorGetsOnlyTheInspection(t *testing.T) {
 // frozenHistory is a BSS from which no node fetches anything.
 type frozenHistory struct{ bss.API }
 
-func (frozenHistory) LastFetch(context.Context, string, string) (int64, error) { return 1, nil }
+func (frozenHistory) LastFetchTime(context.Context, string, string) (int64, error) { return 1, nil }
 
 func TestNewHostKey(t *testing.T) {
 	run := func(name string, f func(*testing.T, *hostKeyFixture)) { runHostKeyTest(t, name, "ncn-w002", false, f) }
@@ -210,12 +210,12 @@ func TestNewHostKey(t *testing.T) {
 			require.NoError(t, s.Journal().Signal(t.Context(), s.lastRun(), lifecycle.Request{Action: lifecycle.ActionCancel}))
 		})
 		require.Equal(t, lifecycle.StateCanceled, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)))
-		require.Equal(t, []string{s.machine.AuthorizedKey()}, s.stored)
+		require.Equal(t, []string{s.machine.PublicHostKey()}, s.stored)
 	})
 	run("is stored for a repair if cloud-init hangs", func(t *testing.T, s *hostKeyFixture) {
 		s.forgeInspectLine("cloud-init running")
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
-		require.Equal(t, []string{s.machine.AuthorizedKey()}, s.stored)
+		require.Equal(t, []string{s.machine.PublicHostKey()}, s.stored)
 	})
 	run("is recorded after an interruption right after storing it", func(t *testing.T, s *hostKeyFixture) {
 		old := s.hostKeyFingerprint()
@@ -257,7 +257,7 @@ func TestHostKeyAfterASeparateWipe(t *testing.T) {
 				require.NoError(t, ncn.Reboot(t.Context(), s.host, opts...))
 				s.requireNewKey(old)
 			}
-			require.NoError(t, kube.Uncordon(t.Context(), s.Kube(), s.host.Name, kube.AnyOwner()))
+			require.NoError(t, kube.Uncordon(t.Context(), s.Kube(), s.host.Name, kube.UncordonAnyOwner()))
 		})
 	}
 }
@@ -287,13 +287,13 @@ func TestStrictHostKeySources(t *testing.T) {
 	runHostKeyTest(t, "announced only once", node, false, func(t *testing.T, s *hostKeyFixture) {
 		e, err := s.BSS().Get(t.Context(), s.machine.XName())
 		require.NoError(t, err)
-		e.CloudInit.PhoneHome.ED25519 = s.machine.AuthorizedKey()
+		e.CloudInit.PhoneHome.ED25519 = s.machine.PublicHostKey()
 		require.NoError(t, s.BSS().Put(t.Context(), e))
 		s.site.HostKeys = ncn.HostKeyAnnounced
 		require.ErrorIs(t, ncn.Rebuild(t.Context(), s.host, ncn.Worker), lifecycle.Timeout)
 		require.Empty(t, s.stored)
 
-		require.NoError(t, s.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.AuthorizedKey()}))
+		require.NoError(t, s.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{s.machine.PublicHostKey()}))
 		require.Equal(t, lifecycle.StateRefused, lifecycle.StateOf(ncn.Rebuild(t.Context(), s.host, ncn.Worker)), "the announcement is stale")
 	})
 	runHostKeyTest(t, "certified", node, false, func(t *testing.T, s *hostKeyFixture) {

@@ -64,7 +64,7 @@ func TestRebuildAfterABootThatErasedNothing(t *testing.T) {
 					turnOff(t, w, h.Name)
 				}
 				w.AllowArmed(h.Name)
-				require.NoError(t, bss.Arm(t.Context(), w.BSS(), m.XName()))
+				require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), m.XName()))
 				_, err := cancelVerbAfter(t, w, "power-on", ncn.OpReboot, h, ncn.AllowErase())
 				require.Error(t, err)
 				requireFileSurvivesReinstall(t, m, "/root/.ssh/id_rsa", func() { require.NoError(t, ncn.Rebuild(t.Context(), h, ncn.Worker)) })
@@ -144,7 +144,7 @@ func TestStorageNodeChangesDuringAPause(t *testing.T) {
 	for name, opts := range map[string][]ncn.Option{"keep": nil, "destroy": {ncn.DestroyOSDs()}} {
 		runOnStorageNode(t, "Ceph runs again, "+name, func(t *testing.T, w *fakes.Cluster, h ncn.Host) {
 			run := stopStorageRebuildAfter(t, w, "backup", opts...)
-			w.Machine(h.Name).SetService("ceph.target", true)
+			w.Machine(h.Name).SetServiceEnabled("ceph.target", true)
 			turnOff(t, w, "ncn-s002")
 			w.OnCall(nil, newStorageQuorumCheck(t, w))
 			require.ErrorContains(t, w.Site().Resume(t.Context(), run), "started again")
@@ -217,7 +217,7 @@ func TestRebootKeepsARestoredStorageNode(t *testing.T) {
 			for _, name := range []string{monitorKeyring, "/etc/ceph/ceph.conf"} { // by hand
 				require.NoError(t, w.Machine(h.Name).PutFile(name, fakes.File{Mode: 0o600}))
 			}
-			w.Machine(h.Name).SetService("ceph.target", true)
+			w.Machine(h.Name).SetServiceEnabled("ceph.target", true)
 			require.ErrorIs(t, ncn.Reboot(t.Context(), h), lifecycle.Precondition)
 		},
 		"after a canceled reboot": func(t *testing.T, w *fakes.Cluster, h ncn.Host) {

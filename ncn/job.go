@@ -32,9 +32,9 @@ import (
 // unavailable, and waits for a node that somebody else has cordoned. A job of one node without a
 // policy does not, and so behaves like the verb. After each wave of a job that takes nodes down and
 // returns them, the finished nodes must pass [IsBack].
-func Kind(site *Site, opts ...Option) job.Kind { return newKind(site, newOptions(opts)) }
+func Kind(site *Site, opts ...Option) job.Kind { return newJobKind(site, newOptions(opts)) }
 
-func newKind(site *Site, o options) job.Kind {
+func newJobKind(site *Site, o options) job.Kind {
 	o.hooks.shared = true
 	var journal lifecycle.Journal
 	if site.requireTransports(viaJournal) == nil {
@@ -42,27 +42,27 @@ func newKind(site *Site, o options) job.Kind {
 	}
 	return job.Define(job.Definition[Spec, jobFacts]{
 		Resolve: func(ctx context.Context, spec *Spec) (jobFacts, error) {
-			if err := o.checkOnlyHooks(); err != nil {
+			if err := o.rejectAllButHooks(); err != nil {
 				return jobFacts{}, wrapRefusal(err, "ncn.Kind", "")
 			}
 			b, err := resolveBatch(ctx, site, *spec, o.hooks)
-			if err == nil && b.checksHealth() {
+			if err == nil && b.checksHealthBetweenWaves() {
 				err = site.requireTransports(viaJournal)
 			}
 			if err == nil && spec.Op == OpDisarm {
-				err = site.checkNotDriven(ctx, b.spec.Hosts)
+				err = site.checkNoActiveRun(ctx, b.spec.Hosts)
 			}
 			*spec = b.spec
 			return jobFacts{b.members}, wrapRefusal(err, "ncn.Kind", "")
 		},
 		Rollout: func(id string, spec Spec, facts jobFacts) (*rollout.Rollout, error) {
-			if err := cmp.Or(site.requireTransports(viaInventory), o.checkOnlyHooks()); err != nil {
+			if err := cmp.Or(site.requireTransports(viaInventory), o.rejectAllButHooks()); err != nil {
 				return nil, err
 			}
 			return batch{site: site, spec: spec, members: facts.Members, hooks: o.hooks, job: id, inJob: true}.newRollout(), nil
 		},
 		Claims: func(spec Spec, facts jobFacts) []string {
-			if spec.Op.isRepair() {
+			if spec.Op.isDisarmOrUncordon() {
 				return nil
 			}
 			return hostsOf(facts.Members)
@@ -109,7 +109,7 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, e
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	h.shared = h.shared || spec.Op == OpUpgrade
-	if err := cmp.Or(spec.Check(), h.checkUsable(spec.Op)); err != nil {
+	if err := cmp.Or(spec.Check(), h.checkApplicableToOp(spec.Op)); err != nil {
 		return batch{}, err
 	}
 	nodes, err := site.findNodes(ctx, spec.Hosts)
@@ -119,18 +119,18 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, e
 	if spec, err = withInventoryNames(spec, nodes); err != nil {
 		return batch{}, err
 	}
-	if err := cmp.Or(checkDrainIsUsed(spec, nodes), site.checkNotJournalMember(ctx, spec.Op, nodes...)); err != nil {
+	if err := cmp.Or(checkDrainPolicyApplies(spec, nodes), site.checkNotJournalEtcdHost(ctx, spec.Op, nodes...)); err != nil {
 		return batch{}, err
 	}
 	b := batch{site: site, spec: spec, hooks: h}
 	for _, node := range nodes {
-		if err := b.checkNode(node, nodes[0]); err != nil {
+		if err := b.checkNodeFitsJob(node, nodes[0]); err != nil {
 			return batch{}, lifecycle.WrapHost(err, node.Name)
 		}
 		b.members = append(b.members, batchMember{Host: node.Name, Role: node.Role, Group: cabinetOf(node.XName)})
 	}
 	if spec.Op == OpUpgrade {
-		b.members, err = orderUpgrade(ctx, site, spec, nodes)
+		b.members, err = orderUpgradeHosts(ctx, site, spec, nodes)
 		return b, err
 	}
 	if spec.Op.Rebuilds() {
@@ -143,8 +143,8 @@ func resolveBatch(ctx context.Context, site *Site, spec Spec, h hooks) (batch, e
 	return b, nil
 }
 
-// checkDrainIsUsed refuses a drain policy that none of the nodes uses.
-func checkDrainIsUsed(spec Spec, nodes []lifecycle.Node) error {
+// checkDrainPolicyApplies refuses a drain policy that none of the nodes uses.
+func checkDrainPolicyApplies(spec Spec, nodes []lifecycle.Node) error {
 	if spec.Drain != nil && !slices.ContainsFunc(nodes, func(n lifecycle.Node) bool { return n.Role != lifecycle.Storage }) {
 		return lifecycle.Invalid.Errorf("storage nodes have no pods; leave drain out")
 	}
@@ -169,14 +169,14 @@ func withInventoryNames(spec Spec, nodes []lifecycle.Node) (Spec, error) {
 	return spec, nil
 }
 
-func (b batch) checkNode(node, first lifecycle.Node) error {
+func (b batch) checkNodeFitsJob(node, first lifecycle.Node) error {
 	op, isStorage := b.spec.Op, node.Role == lifecycle.Storage
-	if err := checkProcedure(b.site, b.spec, node); err != nil {
+	if err := checkSiteSupportsOp(b.site, b.spec, node); err != nil {
 		return err
 	}
 	switch {
 	case op == OpUpgrade:
-	case b.spec.Policy.MaxConcurrent > 1 && op.needsSpareCapacity() && b.spec.Force == "" && node.Role != lifecycle.Worker:
+	case b.spec.Policy.MaxConcurrent > 1 && op.takesNodeOutOfService() && b.spec.Force == "" && node.Role != lifecycle.Worker:
 		return lifecycle.Invalid.Errorf("maxConcurrent is %d, but only one %s at a time can be out of service: set it to 1",
 			b.spec.Policy.MaxConcurrent, node.Role)
 	case b.spec.Image != nil && isStorage != (first.Role == lifecycle.Storage):
@@ -195,7 +195,7 @@ func cabinetOf(xname string) string { return cmp.Or(cabinetPattern.FindString(xn
 
 // planMember builds the plan of one member. It returns the facts that it has read, even after a refusal. earlier lists the job's failed runs on the member.
 func (b batch) planMember(ctx context.Context, m batchMember, earlier ...string) (*lifecycle.Plan, Facts, error) {
-	id := b.site.newID
+	id := b.site.newRunID
 	if b.job != "" {
 		id = func() string { return rollout.RunID(b.job, m.Host, earlier...) }
 	}
@@ -208,7 +208,7 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlier ...string)
 	if len(earlier) > 0 {
 		planner.facts.ReplacesRun = earlier[len(earlier)-1]
 	}
-	isUpToDate, err := b.isUpToDate(ctx, m.Host, earlier)
+	isUpToDate, err := b.isNodeWorkDone(ctx, m.Host, earlier)
 	if err != nil {
 		return nil, Facts{}, err
 	}
@@ -217,7 +217,7 @@ func (b batch) planMember(ctx context.Context, m batchMember, earlier ...string)
 	}
 	p, err := planner.buildPlan(ctx, m.Host, id())
 	if err == nil {
-		err = b.checkLaterRoles(ctx, m, planner.facts)
+		err = b.checkLaterRolesPrerequisites(ctx, m, planner.facts)
 	}
 	if err != nil {
 		return nil, planner.facts, err
@@ -244,25 +244,25 @@ func (b batch) newRollout() *rollout.Rollout {
 		Replan: plan, Planner: b.site.newResumePlanner(options{hooks: b.hooks}), Required: posts, CheckDriver: b.checkNotLocal,
 	}
 	if op == OpUpgrade {
-		r.Policy = upgradePolicy(r.Policy)
+		r.Policy = policyWithUpgradeOrder(r.Policy)
 	}
 	// Other operations expect their nodes to be cordoned or off, and would wait for them forever.
-	if (op.returnsNodeToService() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
+	if (op.takesOutAndReturnsNode() || op == OpDrain) && (len(b.members) > 1 || b.spec.hasPolicy()) {
 		r.Unavailable = func(ctx context.Context) ([]lifecycle.Outage, error) { return b.site.UnavailableNodesFor(ctx, op) }
 	}
-	if b.checksHealth() {
-		r.Health = b.healthCheck(byHost)
+	if b.checksHealthBetweenWaves() {
+		r.Health = b.newWaveHealthCheck(byHost)
 	}
 	return r
 }
 
-func (b batch) checksHealth() bool {
+func (b batch) checksHealthBetweenWaves() bool {
 	hasWaves := b.spec.Policy.Canary > 0 || b.spec.Policy.Waves != rollout.Waves{}
-	return hasWaves && (b.spec.Op.returnsNodeToService() || b.spec.Op == OpPowerCycle)
+	return hasWaves && (b.spec.Op.takesOutAndReturnsNode() || b.spec.Op == OpPowerCycle)
 }
 
-// healthCheck returns the check between two waves: all nodes that finished since the last successful check must pass [IsBack].
-func (b batch) healthCheck(byHost map[string]batchMember) func(context.Context) error {
+// newWaveHealthCheck returns the check between two waves: all nodes that finished since the last successful check must pass [IsBack].
+func (b batch) newWaveHealthCheck(byHost map[string]batchMember) func(context.Context) error {
 	passed := map[string]bool{}
 	return func(ctx context.Context) error {
 		done, err := b.listDoneHosts(ctx)

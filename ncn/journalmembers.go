@@ -19,10 +19,10 @@ type etcdJournal interface {
 	Members(ctx context.Context) ([]etcd.Member, error)
 }
 
-// checkNotJournalMember refuses to take down a member of the journal's own etcd. If a second member failed meanwhile, the run could not record the steps that restore the quorum.
-func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
+// checkNotJournalEtcdHost refuses to take down a member of the journal's own etcd. If a second member failed meanwhile, the run could not record the steps that restore the quorum.
+func (s *Site) checkNotJournalEtcdHost(ctx context.Context, op Op, nodes ...lifecycle.Node) error {
 	journal, isEtcd := s.Journal.(etcdJournal)
-	if !isEtcd || !op.needsSpareCapacity() || op == OpDrain {
+	if !isEtcd || !op.takesNodeOutOfService() || op == OpDrain {
 		return nil
 	}
 	members, err := journal.Members(ctx)
@@ -31,12 +31,12 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 	}
 	var memberHosts []string
 	for _, m := range members {
-		memberHosts = append(memberHosts, hostsOfMember(ctx, m)...)
+		memberHosts = append(memberHosts, etcdMemberAddresses(ctx, m)...)
 	}
 	isMemberHost := func(host string) bool { return slices.Contains(memberHosts, host) }
 	for _, node := range nodes {
-		if node.Role == lifecycle.Master && hasEtcdMember(ctx, s.Etcd, members) ||
-			slices.ContainsFunc(namesOfHost(ctx, node.Name, node.Addr), isMemberHost) {
+		if node.Role == lifecycle.Master && sharesEtcdMember(ctx, s.Etcd, members) ||
+			slices.ContainsFunc(resolveNamesAndIPs(ctx, node.Name, node.Addr), isMemberHost) {
 			return lifecycle.WrapHost(lifecycle.Precondition.Errorf("the journal's own etcd has a member on this node, "+
 				"so a run could not finish after a second failure; keep the journal in an etcd outside the managed nodes, "+
 				"or stop the other controllers and run this operation with a journal directory"), node.Name)
@@ -45,8 +45,8 @@ func (s *Site) checkNotJournalMember(ctx context.Context, op Op, nodes ...lifecy
 	return nil
 }
 
-// hasEtcdMember reports whether the masters' etcd has one of the members. A cluster that does not answer cannot be the journal's cluster, which has just answered.
-func hasEtcdMember(ctx context.Context, cluster etcd.Cluster, members []etcd.Member) bool {
+// sharesEtcdMember reports whether the masters' etcd has one of the members. A cluster that does not answer cannot be the journal's cluster, which has just answered.
+func sharesEtcdMember(ctx context.Context, cluster etcd.Cluster, members []etcd.Member) bool {
 	if isNil(cluster) {
 		return false
 	}
@@ -56,22 +56,22 @@ func hasEtcdMember(ctx context.Context, cluster etcd.Cluster, members []etcd.Mem
 	})
 }
 
-func hostsOfMember(ctx context.Context, m etcd.Member) []string {
+func etcdMemberAddresses(ctx context.Context, m etcd.Member) []string {
 	var addrs []string
 	for text := range strings.SplitSeq(m.Peer+","+m.Client, ",") {
 		if u, err := url.Parse(text); err == nil && u.Host != "" {
 			addrs = append(addrs, u.Host)
 		}
 	}
-	return namesOfHost(ctx, m.Name, addrs...)
+	return resolveNamesAndIPs(ctx, m.Name, addrs...)
 }
 
-// namesOfHost returns the short names and the IP addresses of a machine. Each of addrs is "host",
+// resolveNamesAndIPs returns the short names and the IP addresses of a machine. Each of addrs is "host",
 // "host:port", or "" for name. Loopback addresses are left out, because every machine has them.
-func namesOfHost(ctx context.Context, name string, addrs ...string) []string {
+func resolveNamesAndIPs(ctx context.Context, name string, addrs ...string) []string {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	names := []string{shortName(name)}
+	names := []string{shortHostname(name)}
 	for _, addr := range addrs {
 		if host, _, err := net.SplitHostPort(addr); err == nil {
 			addr = host
@@ -80,7 +80,7 @@ func namesOfHost(ctx context.Context, name string, addrs ...string) []string {
 		ip, err := netip.ParseAddr(addr)
 		ips := []netip.Addr{ip}
 		if err != nil {
-			names = append(names, shortName(addr))
+			names = append(names, shortHostname(addr))
 			ips, _ = net.DefaultResolver.LookupNetIP(ctx, "ip", addr) // an unknown host is compared by name
 		}
 		for _, ip := range ips {
@@ -92,7 +92,7 @@ func namesOfHost(ctx context.Context, name string, addrs ...string) []string {
 	return slices.DeleteFunc(names, func(name string) bool { return name == "" || name == "localhost" })
 }
 
-func shortName(host string) string {
+func shortHostname(host string) string {
 	short, _, _ := strings.Cut(strings.ToLower(host), ".")
 	return short
 }

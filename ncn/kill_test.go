@@ -106,7 +106,7 @@ func rebuildKilledAt(t *testing.T, layout fakes.Layout, host string, role ncn.Ro
 		default:
 			require.NoError(t, err, "killed %s", k.where)
 		}
-		end, breaches = w.Snapshot(host), w.Check()
+		end, breaches = w.DescribeNodeState(host), w.Check()
 		if role == ncn.Master {
 			requireMasters(t, w, "ncn-m001", "ncn-m002", "ncn-m003")
 		}

@@ -83,9 +83,9 @@ func TestWaiverLetsARunPassAFailedCheck(t *testing.T) {
 	}{
 		"ceph-health":     {"ncn-s002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) { w.ReportCephCrash() }},
 		"configuration":   {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, s *ncn.Site) { failConfiguration(w, s, "ncn-w002") }},
-		"test:clock-skew": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, _ *ncn.Site) { w.FailTest("ncn-w002", "clock-skew") }},
+		"test:clock-skew": {"ncn-w002", ncn.OpReboot, func(w *fakes.Cluster, _ *ncn.Site) { w.FailGossTest("ncn-w002", "clock-skew") }},
 		"nexus-images": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
-			w.RefuseImage("registry.local/csm-docker/busybox:1.34")
+			w.FailImagePull("registry.local/csm-docker/busybox:1.34")
 		}},
 		"postgres": {"ncn-w002", ncn.OpRebuild, func(w *fakes.Cluster, _ *ncn.Site) {
 			require.NoError(t, w.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{"apiVersion": "acid.zalan.do/v1",

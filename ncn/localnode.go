@@ -24,7 +24,7 @@ func (e *SelfTargetError) Error() string {
 // A verb is refused with this error, and so is each change of a run that is resumed on its own node.
 // A job does its other nodes first, and then stops open with this error.
 func (s *Site) CheckNotLocal(op Op, node string) error {
-	if !op.returnsNodeToService() && !op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
+	if !op.takesOutAndReturnsNode() && !op.isOneOf(OpWipe, OpPowerOff, OpPowerCycle) {
 		return nil
 	}
 	local := s.LocalNode
@@ -38,8 +38,8 @@ func (s *Site) CheckNotLocal(op Op, node string) error {
 	return lifecycle.Precondition.Errorf("%w", &SelfTargetError{node})
 }
 
-// checkNotSelf refuses the node that this program runs on. A job may plan that node, for forecasts and dry runs.
-func (r *factReader) checkNotSelf(context.Context) error {
+// checkNotLocalNode refuses the node that this program runs on. A job may plan that node, for forecasts and dry runs.
+func (r *factReader) checkNotLocalNode(context.Context) error {
 	if r.inJob {
 		return nil
 	}
@@ -62,8 +62,8 @@ func checkNotJumpHost(ctx context.Context, exec lifecycle.Runner, bootID string)
 	return ctx.Err()
 }
 
-// guardLocalNode makes every mutating step of a plan for the local node fail. The plan may have been made on another node. Its Finally steps still run, for example to disarm the node.
-func (p *planner) guardLocalNode(plan *lifecycle.Plan) {
+// blockChangesToLocalNode makes every mutating step of a plan for the local node fail. The plan may have been made on another node. Its Finally steps still run, for example to disarm the node.
+func (p *planner) blockChangesToLocalNode(plan *lifecycle.Plan) {
 	refusal := p.site.CheckNotLocal(p.spec.Op, plan.Target)
 	if refusal == nil {
 		return

@@ -22,33 +22,33 @@ func (p *planner) masterProcedure() procedure {
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
 			optional: []string{viaChecks},
-			reads:    r.rebuildReads(r.readKubeNode, r.skipIfFinishOnly(r.readMember)),
+			reads:    r.factReadsForRebuild(r.readKubeNode, r.skipIfAlreadyInstalled(r.readEtcdMember)),
 			runbook:  selectRebuildRunbook(p, p.newMasterRunbooks, masterRunbooks.planRebuild, masterRunbooks.planRebuildUnreachable, masterRunbooks.planFinishRebuild),
 		}
 	case OpPreRebuild:
 		return procedure{needs: []string{viaExec, viaBSS, viaKube}, runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPreRebuild)}
 	case OpDrain:
 		return procedure{
-			needs:   p.site.gateTransports(lifecycle.Master),
+			needs:   p.site.transportsNeededByGates(lifecycle.Master),
 			reads:   []step.Check{r.readKubeNode},
-			runbook: lazyRunbook(p.newNode, node.planDrain),
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planDrain),
 		}
 	case OpPrepareEtcd:
 		return procedure{
 			needs:   []string{viaExec, viaBSS, viaBackups, viaKube, viaEtcd},
-			reads:   []step.Check{r.readIdentity, r.readMember},
+			reads:   []step.Check{r.readIdentity, r.readEtcdMember},
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPrepareEtcd),
 		}
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube, viaEtcd},
-			reads:   r.wipeReads(r.readKubeNode, r.readMember),
+			reads:   r.factReadsForWipe(r.readKubeNode, r.readEtcdMember),
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planWipe),
 		}
 	case OpPostRebuildKube:
 		return procedure{
 			needs:   []string{viaExec, viaKube},
-			reads:   []step.Check{r.readStateToRestore},
+			reads:   []step.Check{r.readKubeStateToRestore},
 			runbook: lazyRunbook(p.newMasterRunbooks, masterRunbooks.planPostRebuildKube),
 		}
 	case OpPostUpgrade:
@@ -59,20 +59,20 @@ func (p *planner) masterProcedure() procedure {
 
 // masterRunbooks lists the steps of each operation on a master.
 type masterRunbooks struct {
-	node     node
+	node     nodeComponents
 	etcd     controlplane.Etcd
 	first    controlplane.FirstMaster
 	snapshot files.Backup // destination of the etcd snapshot
-	class    nodeClass
+	class    postUpgradeSteps
 }
 
 func (p *planner) newMasterRunbooks() masterRunbooks {
-	s, f, n := p.site, p.facts, p.newNode()
+	s, f, n := p.site, p.facts, p.newNodeComponents()
 	return masterRunbooks{
 		node: n,
 		etcd: controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, Member: f.Etcd},
 		first: controlplane.FirstMaster{
-			BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, CheckInService: n.outage.Cluster.CheckInService,
+			BSS: s.BSS, Inventory: s.Inventory, Machine: n.machine, CheckInService: n.outage.Cluster.CheckMasterInService,
 			InstallDocs: func(ctx context.Context, on machine.Machine) error {
 				return n.docs.EnsureInstalled(ctx, s.Inventory, on)
 			},
@@ -81,48 +81,48 @@ func (p *planner) newMasterRunbooks() masterRunbooks {
 			Store: s.Backups, Options: s.BackupOptions, Prefix: backup.Prefix("etcd", f.Planned, f.Plan),
 			Info: backup.Info{Host: "etcd", Run: f.Plan, Created: f.Planned},
 		},
-		class: p.newNodeClass(),
+		class: p.newPostUpgradeSteps(),
 	}
 }
 
 func (m masterRunbooks) planRebuild() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	isErasable := step.All(m.first.CheckNotFirstMaster, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
-	mayLeave := step.All(n.returnGate.CanReinstall, step.EndDryRun, isErasable) // leaving makes the node's data worthless
-	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, m.etcd.CheckLeft, isErasable)
-	mayBoot := step.All(step.EndDryRun, m.first.CheckNotFirstMaster)
-	mayTurnOff := step.All(step.EndDryRun, n.params.CheckArmed, mayBoot, n.disks.CheckNoneAdded,
-		n.checkSaved, n.drain.CheckCordoned, outage.Recheck)
-	r.checkAtPlanning(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	isErasable := step.ChainChecks(m.first.CheckNotFirstMaster, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
+	mayLeave := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, isErasable) // leaving makes the node's data worthless
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, m.etcd.CheckMemberRemoved, isErasable)
+	mayBoot := step.ChainChecks(step.SkipRestInDryRun, m.first.CheckNotFirstMaster)
+	mayTurnOff := step.ChainChecks(step.SkipRestInDryRun, n.params.CheckDiskWipeArmed, mayBoot, n.disks.CheckNoDiskAdded,
+		n.checkSaved, n.drain.CheckCordoned, outage.RecheckMayGoDown)
+	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Prepare, while the node serves.
-	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	r.addSteps(outage.CanSpareStep())
-	r.addSteps(outage.LockStep())
-	r.addSteps(m.first.PromoteStep())
+	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
+	r.addSteps(outage.WaitCanSpareStep())
+	r.addSteps(outage.AcquireRoleLockStep())
+	r.addSteps(m.first.PromoteOtherMasterStep())
 	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
 
 	// Take the node out, and erase it.
-	r.addSteps(n.drain.Step(n.returnGate.CanReinstall))
-	r.addSteps(outage.MayGoDownStep())
+	r.addSteps(n.drain.CordonAndEvictStep(n.returnGate.CanReinstall))
+	r.addSteps(outage.WaitMayGoDownStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.bmc.CheckStep("bmc-recheck", mayLeave))
+	r.addSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayLeave))
 	r.addSteps(m.etcd.LeaveStep(mayLeave))
 	r.addSteps(n.disks.WipeStep(mayErase))
 
 	// Install the new system.
-	r.addSteps(n.params.SetStep())
-	r.addSteps(n.params.ArmStep())
-	r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+	r.addSteps(n.params.SetImageAndGlobalsStep())
+	r.addSteps(n.params.ArmDiskWipeStep())
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
 	r.addSteps(n.restart.CutPowerStep(mayTurnOff))
-	r.addSteps(n.kube.RemoveStep())
+	r.addSteps(n.kube.DeleteNodeObjectStep())
 	r.addSteps(m.etcd.JoinStep())
-	r.addSteps(n.restart.NetworkPowerOnStep(mayBoot))
-	r.addSteps(n.restart.BootScriptStep())
-	r.addSteps(n.restart.WaitSteps()...)
-	m.addReturnSteps(&r)
+	r.addSteps(n.restart.PowerOnForNetbootStep(mayBoot))
+	r.addSteps(n.restart.WaitBootScriptFetchStep())
+	r.addSteps(n.restart.WaitForBootSteps()...)
+	m.addReturnToServiceSteps(&r)
 	m.addCleanupSteps(&r)
 	return r
 }
@@ -130,121 +130,121 @@ func (m masterRunbooks) planRebuild() (r runbook) {
 // planRebuildUnreachable erases nothing itself: the armed boot does (docs-csm, Add_Remove_Replace_NCNs).
 func (m masterRunbooks) planRebuildUnreachable() (r runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	mayErase := step.All(n.returnGate.CanReinstall, step.EndDryRun, m.first.CheckNotFirstMaster, n.checkSaved)
-	r.checkAtPlanning(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, step.SkipRestInDryRun, m.first.CheckNotFirstMaster, n.checkSaved)
+	r.addPlanningChecks(outage.PrecheckEviction, outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Take the node out.
 	r.addSteps(n.identifyByBMCStep())
-	r.addSteps(outage.CanSpareStep())
-	r.addSteps(outage.LockStep())
-	r.addSteps(m.first.PromoteStep())
+	r.addSteps(outage.WaitCanSpareStep())
+	r.addSteps(outage.AcquireRoleLockStep())
+	r.addSteps(m.first.PromoteOtherMasterStep())
 	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
-	r.addSteps(n.drain.Step(n.returnGate.CanReinstall))
-	r.addSteps(outage.MayGoDownStep())
+	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.drain.CordonAndEvictStep(n.returnGate.CanReinstall))
+	r.addSteps(outage.WaitMayGoDownStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned, outage.Recheck))
-	r.addSteps(m.etcd.LeaveStep(step.All(mayErase, n.bmc.CheckOff)))
-	r.addSteps(n.kube.RemoveStep())
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.drain.CheckCordoned, outage.RecheckMayGoDown))
+	r.addSteps(m.etcd.LeaveStep(step.ChainChecks(mayErase, n.bmc.CheckOff)))
+	r.addSteps(n.kube.DeleteNodeObjectStep())
 
 	// Install the new system.
-	r.addSteps(n.params.SetStep())
-	r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+	r.addSteps(n.params.SetImageAndGlobalsStep())
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
 	r.addSteps(n.armWhileOffStep(mayErase))
 	r.addSteps(m.etcd.JoinStep())
-	r.addSteps(n.restart.NetworkPowerOnStep(step.All(mayErase, n.params.CheckArmed)))
-	r.addSteps(n.restart.BootScriptStep())
-	r.addSteps(n.restart.WaitSteps()...)
-	m.addReturnSteps(&r)
+	r.addSteps(n.restart.PowerOnForNetbootStep(step.ChainChecks(mayErase, n.params.CheckDiskWipeArmed)))
+	r.addSteps(n.restart.WaitBootScriptFetchStep())
+	r.addSteps(n.restart.WaitForBootSteps()...)
+	m.addReturnToServiceSteps(&r)
 	m.addCleanupSteps(&r)
 	return r
 }
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
 func (m masterRunbooks) planFinishRebuild() (r runbook) {
-	r.addSteps(m.node.machine.IdentifyStep())
-	m.addReturnSteps(&r)
-	r.addSteps(m.node.kube.UncordonLeftoverStep())
+	r.addSteps(m.node.machine.VerifyIdentityStep())
+	m.addReturnToServiceSteps(&r)
+	r.addSteps(m.node.kube.UndoLeftoverCordonStep())
 	return r
 }
 
-func (m masterRunbooks) addReturnSteps(r *runbook) {
+func (m masterRunbooks) addReturnToServiceSteps(r *runbook) {
 	n := m.node
-	r.addSteps(n.params.DisarmStep("disarm"))
-	r.addSteps(n.outage.EtcdMemberStep())
+	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
+	r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
 	r.addSteps(n.files.RestoreSteps()...)
-	r.addSteps(controlplane.APIServerStep(n.machine))
-	r.addSteps(n.kube.RejoinStep())
-	r.addSteps(controlplane.AudiencesStep(n.machine))
-	r.addSteps(n.docs.Steps()...)
-	n.addValidation(r)
-	r.addSteps(n.outage.IsBackStep())
-	r.addSteps(n.files.FinishStep())
+	r.addSteps(controlplane.RestartAPIServerIfNeededStep(n.machine))
+	r.addSteps(n.kube.RejoinAndRestoreLabelsStep())
+	r.addSteps(controlplane.AddIstioTokenAudienceStep(n.machine))
+	r.addSteps(n.docs.InstallPackageSteps()...)
+	n.addGossTestStep(r)
+	r.addSteps(n.outage.WaitBackInServiceStep())
+	r.addSteps(n.files.MarkRebuildCompleteStep())
 }
 
 func (m masterRunbooks) addCleanupSteps(r *runbook) {
 	n, outage := m.node, m.node.drain.Outage
-	r.addFinally(n.params.DisarmStep("final-disarm"))
-	r.addFinally(n.restart.FinalHostKeySteps()...)
+	r.addFinally(n.params.DisarmDiskWipeStep("final-disarm"))
+	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	r.addFinally(n.kube.UncordonAfterRebuildStep(outage, n.disks.MayHaveErased))
-	r.addFinally(n.bmc.CleanupStep())
-	r.addFinally(m.etcd.CleanupStep(outage.Cluster, n.disks.MayHaveErased))
-	r.addFinally(outage.UnlockStep())
+	r.addFinally(n.bmc.ClearBootOverrideStep())
+	r.addFinally(m.etcd.RejoinUnlessErasedStep(outage.Cluster, n.disks.MayHaveErased))
+	r.addFinally(outage.ReleaseRoleLockStep())
 }
 
 func (m masterRunbooks) planPreRebuild() (r runbook) {
-	lock, promote := m.node.outage.LockStep(), m.first.PromoteStep()
+	lock, promote := m.node.outage.AcquireRoleLockStep(), m.first.PromoteOtherMasterStep()
 	lock.Done = promote.Done // without a promotion, no lock is needed
 	r.addSteps(lock)
 	r.addSteps(promote)
-	r.addFinally(m.node.outage.UnlockStep())
+	r.addFinally(m.node.outage.ReleaseRoleLockStep())
 	return r
 }
 
 func (m masterRunbooks) planPrepareEtcd() (r runbook) {
 	n := m.node
-	r.checkAtPlanning(n.outage.PrecheckCapacity)
+	r.addPlanningChecks(n.outage.PrecheckCapacity)
 
-	r.addSteps(n.machine.IdentifyStep())
-	r.addSteps(n.outage.CanSpareStep())
-	r.addSteps(n.outage.LockStep())
+	r.addSteps(n.machine.VerifyIdentityStep())
+	r.addSteps(n.outage.WaitCanSpareStep())
+	r.addSteps(n.outage.AcquireRoleLockStep())
 	r.addSteps(m.etcd.SnapshotStep(m.snapshot))
-	r.addSteps(m.etcd.LeaveStep(step.All(n.outage.CanSpare, n.machine.CheckSameBoot)))
+	r.addSteps(m.etcd.LeaveStep(step.ChainChecks(n.outage.CanSpare, n.machine.CheckSameBoot)))
 	r.addSteps(m.etcd.StopStep())
 	r.addSteps(m.etcd.JoinStep())
 
-	r.addFinally(n.outage.UnlockStep())
+	r.addFinally(n.outage.ReleaseRoleLockStep())
 	return r
 }
 
 func (m masterRunbooks) planWipe() (r runbook) {
 	n := m.node
-	isPrepared := step.All(m.etcd.CheckLeft, m.first.CheckNotFirstMaster) // the node stays armed, and anyone may boot it
-	mayErase := step.All(n.returnGate.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		n.outage.Recheck, step.EndDryRun, n.checkSaved)
-	r.checkAtPlanning(isPrepared, n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	isPrepared := step.ChainChecks(m.etcd.CheckMemberRemoved, m.first.CheckNotFirstMaster) // the node stays armed, and anyone may boot it
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, isPrepared, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+		n.outage.RecheckMayGoDown, step.SkipRestInDryRun, n.checkSaved)
+	r.addPlanningChecks(isPrepared, n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
-	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	r.addSteps(n.outage.MayGoDownStep())
-	r.addSteps(n.outage.LockStep())
+	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
+	r.addSteps(n.outage.WaitMayGoDownStep())
+	r.addSteps(n.outage.AcquireRoleLockStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.bmc.CheckStep("bmc-check", mayErase))
+	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", mayErase))
 	r.addSteps(n.disks.WipeStep(mayErase))
-	r.addSteps(n.params.ArmStep())
+	r.addSteps(n.params.ArmDiskWipeStep())
 
-	r.addFinally(n.bmc.CleanupStep())
-	r.addFinally(n.outage.UnlockStep())
+	r.addFinally(n.bmc.ClearBootOverrideStep())
+	r.addFinally(n.outage.ReleaseRoleLockStep())
 	return r
 }
 
 func (m masterRunbooks) planPostRebuildKube() (r runbook) {
 	n := m.node
-	r.addSteps(n.kube.RejoinStep())
-	r.addSteps(controlplane.AudiencesStep(n.machine))
-	r.addSteps(controlplane.APIServerStep(n.machine))
-	r.addSteps(n.outage.IsBackStep())
-	r.addSteps(n.files.FinishStep())
-	r.addSteps(n.kube.UncordonLeftoverStep())
+	r.addSteps(n.kube.RejoinAndRestoreLabelsStep())
+	r.addSteps(controlplane.AddIstioTokenAudienceStep(n.machine))
+	r.addSteps(controlplane.RestartAPIServerIfNeededStep(n.machine))
+	r.addSteps(n.outage.WaitBackInServiceStep())
+	r.addSteps(n.files.MarkRebuildCompleteStep())
+	r.addSteps(n.kube.UndoLeftoverCordonStep())
 	return r
 }
 
@@ -255,7 +255,7 @@ func (m masterRunbooks) planPostUpgrade() (r runbook) {
 		const folder = "/usr/share/doc/csm/upgrade/"
 		return []string{folder + "scripts/k8s/" + script, folder + "1.2/scripts/k8s/" + script}
 	}
-	r.addSteps(m.class.sameImageStep())
+	r.addSteps(m.class.checkSameImageStep())
 	r.addSteps(m.class.scriptStep("networking", "apply the networking manifests",
 		"Check the pods of weave and multus.", "/srv/cray/scripts/common/apply-networking-manifests.sh"))
 	r.addSteps(m.class.scriptStep("coredns", "spread the pods of CoreDNS over the nodes",

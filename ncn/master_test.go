@@ -44,7 +44,7 @@ func requireMasters(t *testing.T, w *fakes.Cluster, names ...string) {
 }
 
 func firstMaster(t *testing.T, w *fakes.Cluster) any {
-	first, _ := bss.GetMeta(getBSSEntry(t, w, bss.Global), "first-master-hostname")
+	first, _ := bss.GetMetaData(getBSSEntry(t, w, bss.Global), "first-master-hostname")
 	return first
 }
 
@@ -298,7 +298,7 @@ func TestRebootSeesAPromotionThatEndsDuringItsChecks(t *testing.T) {
 		require.NoError(t, <-promoted)
 		require.Equal(t, "ncn-m002", firstMaster(t, w))
 		require.ErrorIs(t, err, lifecycle.Precondition)
-		require.True(t, w.Machine("ncn-m002").Up())
+		require.True(t, w.Machine("ncn-m002").IsUp())
 	})
 }
 
@@ -397,7 +397,7 @@ func TestWipeEjectsTheInstallationsUSBStick(t *testing.T) {
 			n, err := w.Node(t.Context(), node)
 			require.NoError(t, err)
 			require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(node), ncn.Role(n.Role)))
-			require.Equal(t, left, m.Device("/dev/sdd").Size)
+			require.Equal(t, left, m.BlockDevice("/dev/sdd").Size)
 		})
 	}
 }
@@ -453,8 +453,8 @@ func TestRebootRechecksEtcd(t *testing.T) {
 		site := w.Site()
 		p, err := site.Host("ncn-m002").Plan(t.Context(), ncn.OpReboot)
 		require.NoError(t, err)
-		w.Machine("ncn-m003").SetService("etcd.service", false)
+		w.Machine("ncn-m003").SetServiceEnabled("etcd.service", false)
 		require.ErrorContains(t, site.Run(t.Context(), p), "ncn-m003")
-		require.True(t, w.Machine("ncn-m002").Up())
+		require.True(t, w.Machine("ncn-m002").IsUp())
 	})
 }

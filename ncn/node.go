@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// node holds the components that the runbooks of all roles use. Each component has only its own transports and facts. A runbook must not use a component whose transports its procedure does not require.
-type node struct {
+// nodeComponents holds the components that the runbooks of all roles use. Each component has only its own transports and facts. A runbook must not use a component whose transports its procedure does not require.
+type nodeComponents struct {
 	state      recoveryState
 	machine    machine.Machine
 	outage     gate.Outage // for a plan without a drain; plans with a drain use drain.Outage
@@ -39,29 +39,29 @@ type node struct {
 	checkSaved          step.Check // refuses to erase unless the backup has the files, labels and taints
 }
 
-// newNode connects the components to the site and the facts, without I/O.
-func (p *planner) newNode() node {
+// newNodeComponents connects the components to the site and the facts, without I/O.
+func (p *planner) newNodeComponents() nodeComponents {
 	s, f := p.site, p.facts
 	m, reinstalls, installs := f.newMachine(s), p.spec.Op == OpRebuild, f.installsSystem(p.spec.Op)
 	bootTimeout := cmp.Or(time.Duration(p.spec.BootTimeoutSeconds)*time.Second, s.Timeouts.bootTimeout())
-	n := node{
+	n := nodeComponents{
 		state:    f.recoveryState,
 		machine:  m,
-		outage:   gate.NewOutage(s.newGate(p.spec.Drain), f.Node, bootTimeout),
-		kube:     kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun, HasEnded: s.hasEnded},
-		services: p.newServices(),
+		outage:   gate.NewOutage(s.newSafetyGates(p.spec.Drain), f.Node, bootTimeout),
+		kube:     kubenode.Node{API: s.Kube, Machine: m, Snapshot: f.Kube, CordonedByRun: f.CordonedByRun, HasEnded: s.hasRunEnded},
+		services: p.newKubeServices(),
 		files:    p.newBackup(),
 		disks:    disk.Wiper{Machine: m, Selection: f.Selection},
-		params:   p.newParams(),
+		params:   p.newBootParams(),
 		bmc:      boot.BMC{Power: s.Power, Machine: m},
 		docs:     docs.Installer{Machine: m, Path: p.spec.Docs, File: f.Docs, Reinstalls: reinstalls},
-		tests:    p.newValidator(),
+		tests:    p.newGossValidator(),
 	}
 	if f.LacksFiles {
 		n.docs.ReadSaved = n.files.ReadFile
 	}
-	n.backupBeforeErasing = n.files.BackupStep(p.checkFilesUnchanged, p.checkLabelsUnchanged)
-	n.checkSaved, n.kube.MayRemove = step.All(n.files.CheckSaved, p.checkLabelsUnchanged), p.checkLabelsUnchanged
+	n.backupBeforeErasing = n.files.BackupStep(p.checkBackupStateUnchanged, p.checkLabelsUnchanged)
+	n.checkSaved, n.kube.MayRemove = step.ChainChecks(n.files.CheckReadableAndCurrent, p.checkLabelsUnchanged), p.checkLabelsUnchanged
 	if f.Finishes {
 		n.kube.Snapshot.UID = "" // the plan removes no Node
 	}
@@ -74,7 +74,7 @@ func (p *planner) newNode() node {
 	n.drain = kubenode.Drain{
 		Node: n.kube, Outage: n.outage.WithDrain(), Services: n.services,
 		Policy: p.spec.Drain.policyOrDefault(), Timeout: p.spec.Drain.timeoutOrDefault(s.Timeouts.Drain),
-		GoesDown: p.spec.Op.returnsNodeToService(), RemovesNode: reinstalls,
+		GoesDown: p.spec.Op.takesOutAndReturnsNode(), RemovesNode: reinstalls,
 	}
 	n.restart = &boot.Restart{
 		Machine: m, BMC: n.bmc, BSS: s.BSS, SettleTime: s.settleTime(), Timeout: bootTimeout,
@@ -97,10 +97,10 @@ func (p *planner) newNode() node {
 	return n
 }
 
-func (p *planner) newServices() kubenode.Services {
+func (p *planner) newKubeServices() kubenode.Services {
 	return kubenode.Services{
 		API: p.site.Kube, Machine: p.facts.newMachine(p.site), Inventory: p.site.Inventory,
-		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.usesTransport(viaCFS), UsesCPS: p.facts.usesTransport(viaCPS),
+		CFS: p.site.CFS, CPS: p.site.CPS, UsesCFS: p.facts.usesOptionalTransport(viaCFS), UsesCPS: p.facts.usesOptionalTransport(viaCPS),
 		Images: p.facts.Images, Projections: p.facts.Projections, IsHalfBuilt: p.facts.HalfBuilt,
 		WaivesPostgres: p.site.isWaived(waivePostgres), WaivesCFS: p.site.isWaived(waiveConfiguration),
 	}
@@ -121,7 +121,7 @@ func (p *planner) newBackup() files.Backup {
 	return b
 }
 
-func (p *planner) newParams() boot.Params {
+func (p *planner) newBootParams() boot.Params {
 	f := p.facts
 	params := boot.Params{
 		Machine: p.facts.newMachine(p.site), Image: p.spec.Image, GlobalData: p.spec.GlobalData, MayArm: p.spec.Op == OpRebuild && !f.Finishes,
@@ -133,8 +133,8 @@ func (p *planner) newParams() boot.Params {
 	return params
 }
 
-func (p *planner) newValidator() *goss.Validator {
-	if p.spec.Op != OpValidate && p.spec.Validate == nil && !p.facts.usesTransport(viaChecks) {
+func (p *planner) newGossValidator() *goss.Validator {
+	if p.spec.Op != OpValidate && p.spec.Validate == nil && !p.facts.usesOptionalTransport(viaChecks) {
 		return nil
 	}
 	args := cmp.Or(p.spec.Validate, &ValidateArgs{})

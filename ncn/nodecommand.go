@@ -48,7 +48,7 @@ func (c NodeCommand) Check() error {
 	return nil
 }
 
-func (c NodeCommand) appliesTo(role lifecycle.Role) bool {
+func (c NodeCommand) appliesToRole(role lifecycle.Role) bool {
 	return len(c.Roles) == 0 || slices.Contains(c.Roles, role)
 }
 
@@ -58,20 +58,20 @@ type CommandNames struct {
 	After  []string `json:"after,omitempty"`
 }
 
-// selectCommands records the commands for the node, so that a resumed run has the same steps.
-func (r *factReader) selectCommands(ctx context.Context) error {
-	before, badBefore := commandNames(ctx, r.site, r.site.BeforeNode, r.facts.Node.Role)
-	after, badAfter := commandNames(ctx, r.site, r.site.AfterNode, r.facts.Node.Role)
+// selectSiteCommands records the commands for the node, so that a resumed run has the same steps.
+func (r *factReader) selectSiteCommands(ctx context.Context) error {
+	before, badBefore := validCommandNamesForRole(ctx, r.site, r.site.BeforeNode, r.facts.Node.Role)
+	after, badAfter := validCommandNamesForRole(ctx, r.site, r.site.AfterNode, r.facts.Node.Role)
 	r.facts.Commands = CommandNames{before, after}
 	return cmp.Or(badBefore, badAfter)
 }
 
-func commandNames(ctx context.Context, s *Site, commands []NodeCommand, role lifecycle.Role) (names []string, err error) {
+func validCommandNamesForRole(ctx context.Context, s *Site, commands []NodeCommand, role lifecycle.Role) (names []string, err error) {
 	for _, c := range commands {
 		if err := c.Check(); err != nil {
 			return nil, err
 		}
-		if !c.appliesTo(role) {
+		if !c.appliesToRole(role) {
 			continue
 		}
 		if slices.Contains(names, c.Name) {
@@ -87,18 +87,18 @@ func commandNames(ctx context.Context, s *Site, commands []NodeCommand, role lif
 	return names, nil
 }
 
-// checkCommandHosts refuses to take a node out of service while a host that must run a command afterwards does not answer.
-func checkCommandHosts(ctx context.Context, s *Site, f Facts) error {
+// checkCommandHostsReachable refuses to take a node out of service while a host that must run a command afterwards does not answer.
+func checkCommandHostsReachable(ctx context.Context, s *Site, f Facts) error {
 	if f.Boot == "" || f.HalfBuilt { // never delay the repair of a broken node
 		return nil
 	}
 	for _, c := range s.AfterNode {
-		if c.On == "" || !c.appliesTo(f.Node.Role) {
+		if c.On == "" || !c.appliesToRole(f.Node.Role) {
 			continue
 		}
 		on, err := s.findNode(ctx, c.On)
 		if err == nil {
-			_, err = s.newMachine(on).Identify(ctx)
+			_, err = s.newMachine(on).ReadVerifiedIdentity(ctx)
 		}
 		if err != nil {
 			return cmp.Or(ctx.Err(), lifecycle.Precondition.Errorf(
@@ -108,12 +108,12 @@ func checkCommandHosts(ctx context.Context, s *Site, f Facts) error {
 	return nil
 }
 
-// commandSteps returns a step for each name. when is "before" or "after".
-func (p *planner) commandSteps(when string, names []string, commands []NodeCommand) (steps []lifecycle.Step) {
+// siteCommandSteps returns a step for each name. when is "before" or "after".
+func (p *planner) siteCommandSteps(when string, names []string, commands []NodeCommand) (steps []lifecycle.Step) {
 	node := p.facts.Node
 	for _, name := range names {
 		var c NodeCommand
-		at := slices.IndexFunc(commands, func(c NodeCommand) bool { return c.Name == name && c.appliesTo(node.Role) })
+		at := slices.IndexFunc(commands, func(c NodeCommand) bool { return c.Name == name && c.appliesToRole(node.Role) })
 		if at >= 0 {
 			c = commands[at]
 		}
@@ -133,7 +133,7 @@ func (p *planner) commandSteps(when string, names []string, commands []NodeComma
 					lifecycle.SetStepMessage(ctx, "skipped: the node did not answer at planning")
 					return nil
 				}
-				_, err = p.site.newMachine(on).RunFenced(ctx, lifecycle.Command{
+				_, err = p.site.newMachine(on).RunWithLeaseCheck(ctx, lifecycle.Command{
 					Name: "site." + c.Name, Script: "IFS= read -r NODE\nexport NODE\n" + c.Script, Args: []string{node.Name},
 				})
 				return err

@@ -86,7 +86,7 @@ func (s *Site) NodeStates(ctx context.Context, hosts ...string) ([]NodeState, er
 			o.state.Errors["kubernetes"] = kubeErr.Error()
 		case isOut:
 			o.state.Kubernetes, o.state.CordonedBy = cmp.Or(outage.Reason, "out of service"), outage.By
-			o.hasLeftCordon, o.isMissing = s.hasEnded(ctx, outage.By), outage.Reason == notInKubernetes
+			o.hasLeftCordon, o.isMissing = s.hasRunEnded(ctx, outage.By), outage.Reason == notInKubernetes
 		default:
 			o.state.Kubernetes = "ready"
 		}
@@ -131,19 +131,19 @@ func (s *Site) observeNode(ctx context.Context, node lifecycle.Node) nodeObserva
 	ask("bss", s.requireTransports(viaBSS) == nil && node.XName != "", func(ctx context.Context) error {
 		e, err := s.BSS.Get(ctx, node.XName)
 		if err == nil {
-			o.state.Armed, o.state.NextImage, o.resetsOverlay = bss.IsArmed(e), boot.ImageOf(e.Params), boot.ResetsOverlay(e.Params)
+			o.state.Armed, o.state.NextImage, o.resetsOverlay = bss.IsDiskWipeArmed(e), boot.ImageFromCmdline(e.Params), boot.ResetsOverlay(e.Params)
 		}
 		return err
 	})
 	ask("node", s.requireTransports(viaExec) == nil && o.state.Power != power.Off, func(ctx context.Context) error {
-		id, err := s.newMachine(node).Identify(ctx)
+		id, err := s.newMachine(node).ReadVerifiedIdentity(ctx)
 		if err == nil {
-			o.id, o.state.RunningImage = id, boot.ImageOf(id.CmdLine)
+			o.id, o.state.RunningImage = id, boot.ImageFromCmdline(id.CmdLine)
 		}
 		return err
 	})
 	ask("backups", s.requireTransports(viaBackups) == nil, func(ctx context.Context) error {
-		state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.ReadState(ctx, o.id)
+		state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.LocateNodeFiles(ctx, o.id)
 		if err == nil {
 			o.files = state
 		}
@@ -191,7 +191,7 @@ func (o nodeObservation) listProblems() []Problem {
 	if answers && !o.files.OnNode {
 		all = append(all, Problem{Description: "it was installed, and its files are not restored", Repair: OpRestore, Backup: o.files.Source})
 	}
-	isUnfinished := answers && o.files.IsUnfinished()
+	isUnfinished := answers && o.files.IsRebuildUnfinished()
 	add(o.resetsOverlay, "its next boot empties its file systems", OpPostRebuild)
 	add(isStorage && answers && o.id.Ceph == "" && len(o.files.Backups) > 0, "Ceph does not run on it", OpPostRebuild)
 	add(isStorage && isUnfinished && o.id.Ceph != "", "its rebuild is not finished", OpPostRebuild)

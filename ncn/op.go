@@ -117,27 +117,27 @@ func (o Op) Erases() bool { return o.Rebuilds() || o == OpWipe }
 
 // Disrupts reports whether the operation erases disks, overwrites files, evicts pods, removes a
 // member of etcd or cuts power. Interactive programs should ask a person first.
-func (o Op) Disrupts() bool { return o == OpRestore || o.needsSpareCapacity() }
+func (o Op) Disrupts() bool { return o == OpRestore || o.takesNodeOutOfService() }
 
-// needsSpareCapacity reports whether the cluster must be able to do without the node.
-func (o Op) needsSpareCapacity() bool {
-	return o.returnsNodeToService() || o.isOneOf(OpWipe, OpDrain, OpPrepareEtcd, OpPowerOff, OpPowerCycle)
+// takesNodeOutOfService reports whether the cluster must be able to do without the node.
+func (o Op) takesNodeOutOfService() bool {
+	return o.takesOutAndReturnsNode() || o.isOneOf(OpWipe, OpDrain, OpPrepareEtcd, OpPowerOff, OpPowerCycle)
 }
 
-// returnsNodeToService reports whether the operation takes a node out of service, and returns it.
-func (o Op) returnsNodeToService() bool { return o.Rebuilds() || o.restartsInPlace() }
+// takesOutAndReturnsNode reports whether the operation takes a node out of service, and returns it.
+func (o Op) takesOutAndReturnsNode() bool { return o.Rebuilds() || o.isRebootOrMaintain() }
 
 // Rebuilds reports whether the operation reinstalls nodes, and returns them to service.
 func (o Op) Rebuilds() bool { return o.isOneOf(OpRebuild, OpUpgrade, OpRollback) }
 
-func (o Op) restartsInPlace() bool { return o.isOneOf(OpReboot, OpMaintain) }
+func (o Op) isRebootOrMaintain() bool { return o.isOneOf(OpReboot, OpMaintain) }
 
-// isRestart reports whether the operation is a reboot, a maintenance or a power operation. Its procedure depends on the node's power and boot state.
-func (o Op) isRestart() bool {
-	return o.restartsInPlace() || o.isOneOf(OpPowerOn, OpPowerOff, OpPowerCycle)
+// isRestartOrPowerOp reports whether the operation is a reboot, a maintenance or a power operation. Its procedure depends on the node's power and boot state.
+func (o Op) isRestartOrPowerOp() bool {
+	return o.isRebootOrMaintain() || o.isOneOf(OpPowerOn, OpPowerOff, OpPowerCycle)
 }
 
-// isRepair reports whether the operation cleans up after other runs, and so claims no node.
-func (o Op) isRepair() bool { return o.isOneOf(OpDisarm, OpUncordon) }
+// isDisarmOrUncordon reports whether the operation cleans up after other runs, and so claims no node.
+func (o Op) isDisarmOrUncordon() bool { return o.isOneOf(OpDisarm, OpUncordon) }
 
 func (o Op) isOneOf(ops ...Op) bool { return slices.Contains(ops, o) }

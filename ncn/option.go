@@ -34,16 +34,16 @@ func newOptions(opts []Option) options {
 	return all
 }
 
-// checkOnlyHooks refuses all options except hooks, for a call that already has its Spec and starts no run.
-func (o options) checkOnlyHooks() error {
+// rejectAllButHooks refuses all options except hooks, for a call that already has its Spec and starts no run.
+func (o options) rejectAllButHooks() error {
 	if !reflect.ValueOf(o.spec).IsZero() || len(o.run) > 0 {
 		return lifecycle.Invalid.Errorf("this call takes only the options Before, After and WithReport")
 	}
 	return nil
 }
 
-// checkOnlyField refuses all options except the named one. unset clears that option's field of Spec.
-func (o options) checkOnlyField(option string, unset func(*Spec)) error {
+// rejectAllButOption refuses all options except the named one. unset clears that option's field of Spec.
+func (o options) rejectAllButOption(option string, unset func(*Spec)) error {
 	if unset(&o.spec); !reflect.ValueOf(o).IsZero() {
 		return lifecycle.Invalid.Errorf("this call takes only the option %s", option)
 	}

@@ -28,7 +28,7 @@ func TestDestroyOSDs(t *testing.T) {
 		_, err = lifecycle.DryRun(t.Context(), plan)
 		require.NoError(t, err)
 		w.OnCall(func(c fakes.Call) error {
-			if c.By.Step == "arm" && w.Machine("ncn-s001").Up() {
+			if c.By.Step == "arm" && w.Machine("ncn-s001").IsUp() {
 				t.Error("armed while the node was on")
 			}
 			return nil
@@ -119,7 +119,7 @@ func TestStorageNodeFailsDuringTheMove(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 5})
 		check := newStorageQuorumCheck(t, w)
 		w.OnCall(nil, func(c fakes.Call) error {
-			if c.Name == "ncn.ceph-osd" && w.Machine("ncn-s002").Up() {
+			if c.Name == "ncn.ceph-osd" && w.Machine("ncn-s002").IsUp() {
 				turnOff(t, w, "ncn-s002")
 			}
 			return check(c)

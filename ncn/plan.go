@@ -25,7 +25,7 @@ func (s *Site) Plan(ctx context.Context, spec Spec, opts ...Option) ([]*lifecycl
 	if spec.hasPolicy() {
 		return nil, wrapRefusal(lifecycle.Invalid.Errorf("plans have no policy; leave it out, or submit a job"), op, "")
 	}
-	if err := o.checkOnlyHooks(); err != nil {
+	if err := o.rejectAllButHooks(); err != nil {
 		return nil, wrapRefusal(err, op, "")
 	}
 	b, err := resolveBatch(ctx, s, spec, o.hooks)
@@ -68,7 +68,7 @@ func newPlanner(site *Site, spec Spec, h hooks) *planner {
 	return p
 }
 
-func (p *planner) findNode(ctx context.Context, name string) error {
+func (p *planner) findAndSetNode(ctx context.Context, name string) error {
 	node, err := p.site.findNode(ctx, name)
 	if err != nil {
 		return err
@@ -78,17 +78,17 @@ func (p *planner) findNode(ctx context.Context, name string) error {
 
 // setNode narrows the spec to one node.
 func (p *planner) setNode(node lifecycle.Node) error {
-	err := p.spec.checkNode(node)
+	err := p.spec.checkNodeRole(node)
 	p.facts.RollsBack = p.spec.Op == OpRollback
-	p.facts.Node, p.facts.InUpgrade, p.spec = node, p.spec.Op == OpUpgrade, p.spec.forNode(node)
-	if p.spec.Op.isRestart() {
+	p.facts.Node, p.facts.InUpgrade, p.spec = node, p.spec.Op == OpUpgrade, p.spec.narrowToNode(node)
+	if p.spec.Op.isRestartOrPowerOp() {
 		p.facts.NoBMC, p.facts.NoBSS = p.site.Power == nil || node.BMC == "", p.site.BSS == nil
 	}
 	return err
 }
 
-// usableProcedure refuses a site that lacks a transport for the procedure.
-func (p *planner) usableProcedure() (procedure, error) {
+// selectSupportedProcedure refuses a site that lacks a transport for the procedure.
+func (p *planner) selectSupportedProcedure() (procedure, error) {
 	proc, err := p.selectProcedure()
 	if err != nil {
 		return proc, err
@@ -96,13 +96,13 @@ func (p *planner) usableProcedure() (procedure, error) {
 	return proc, p.site.requireTransports(slices.Concat(proc.needs, p.facts.OptionalTransports)...)
 }
 
-// checkProcedure refuses, without I/O, a node on which the site cannot run the spec.
-func checkProcedure(site *Site, spec Spec, node lifecycle.Node) error {
+// checkSiteSupportsOp refuses, without I/O, a node on which the site cannot run the spec.
+func checkSiteSupportsOp(site *Site, spec Spec, node lifecycle.Node) error {
 	p := newPlanner(site, spec, hooks{})
 	if err := p.setNode(node); err != nil {
 		return err
 	}
-	_, err := p.usableProcedure()
+	_, err := p.selectSupportedProcedure()
 	return err
 }
 
@@ -110,31 +110,31 @@ func checkProcedure(site *Site, spec Spec, node lifecycle.Node) error {
 func (p *planner) buildPlan(ctx context.Context, host, id string) (*lifecycle.Plan, error) {
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
-	if err := p.findNode(ctx, host); err != nil {
+	if err := p.findAndSetNode(ctx, host); err != nil {
 		return nil, err
 	}
-	if err := p.site.checkNotJournalMember(ctx, p.spec.Op, p.facts.Node); err != nil {
+	if err := p.site.checkNotJournalEtcdHost(ctx, p.spec.Op, p.facts.Node); err != nil {
 		return nil, err
 	}
-	if p.spec.Op.isRestart() {
+	if p.spec.Op.isRestartOrPowerOp() {
 		if err := p.reader.readRestartState(ctx); err != nil {
 			return nil, err
 		}
 	}
-	proc, err := p.usableProcedure()
+	proc, err := p.selectSupportedProcedure()
 	if err != nil {
 		return nil, err
 	}
 	p.facts.Planned, p.facts.Plan = p.site.currentTime(), id
 	p.facts.OptionalTransports = slices.DeleteFunc(proc.optional, func(field string) bool { return p.site.requireTransports(field) != nil })
-	if err := step.All(proc.reads...)(ctx); err != nil {
+	if err := step.ChainChecks(proc.reads...)(ctx); err != nil {
 		return nil, err
 	}
 	if err := p.spec.checkExpectedDisks(p.facts); err != nil {
 		return nil, err
 	}
 	r := proc.runbook()
-	if err := step.All(r.checks...)(ctx); err != nil {
+	if err := step.ChainChecks(r.checks...)(ctx); err != nil {
 		return nil, err
 	}
 	args, badArgs := json.Marshal(p.spec)
@@ -151,18 +151,18 @@ func (p *planner) assemblePlan(r runbook, args, facts json.RawMessage) (*lifecyc
 		Steps: r.steps, Finally: r.finally,
 		Exclusive: p.spec.Op == OpBackup, // a backup during a wipe or restore would be incomplete
 	}
-	if err := p.hooks.insertInto(plan); err != nil {
+	if err := p.hooks.insertCustomSteps(plan); err != nil {
 		return nil, err
 	}
-	p.guardLocalNode(plan)
-	p.useSeparateLock(plan)
+	p.blockChangesToLocalNode(plan)
+	p.useSeparateDisarmLock(plan)
 	return plan, nil
 }
 
 func (s *Site) newResumePlanner(o options) lifecycle.Planner {
 	o.hooks.shared = true // lifecycle.Resume compares the steps
 	return func(_ context.Context, kind string, args, facts json.RawMessage) (*lifecycle.Plan, error) {
-		if err := cmp.Or(s.requireTransports(), o.checkOnlyHooks()); err != nil {
+		if err := cmp.Or(s.requireTransports(), o.rejectAllButHooks()); err != nil {
 			return nil, err
 		}
 		if op := opOfKind(kind); op == "" || op == OpUpgrade || op == OpRollback {
@@ -176,7 +176,7 @@ func (s *Site) newResumePlanner(o options) lifecycle.Planner {
 			return nil, lifecycle.Invalid.Errorf("the plan in the journal cannot be read: %w", err)
 		}
 		p.spec.Op = opOfKind(kind)
-		proc, err := p.usableProcedure()
+		proc, err := p.selectSupportedProcedure()
 		if err != nil {
 			return nil, err
 		}

@@ -21,7 +21,7 @@ import (
 func writeDocsPackage(t *testing.T) string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "docs-csm-latest.noarch.rpm")
-	require.NoError(t, os.WriteFile(file, fakes.RPM("docs-csm", "1.5.12", "1", "noarch"), 0o600))
+	require.NoError(t, os.WriteFile(file, fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch"), 0o600))
 	return file
 }
 
@@ -32,11 +32,11 @@ func TestPostRebuild(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 1, Storage: 2})
 				w.RestrictWritesTo(node)
-				require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine(node).XName()))
+				require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()))
 				docs := ncn.DocsPackage(writeDocsPackage(t))
 				host := w.Site().Host(node)
 				require.NoError(t, ncn.PostRebuild(t.Context(), host, docs))
-				nevra, _ := w.Machine(node).Package("docs-csm")
+				nevra, _ := w.Machine(node).InstalledPackage("docs-csm")
 				require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)
 				require.False(t, isArmed(t, w, node))
 				calls := len(w.Calls())
@@ -69,7 +69,7 @@ func TestPostRebuildWaitsForTheRPMLock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.LockPackages("ncn-w001", c.held)
+				w.LockRPMDatabase("ncn-w001", c.held)
 				tries := 0
 				w.OnCall(func(call fakes.Call) error {
 					if call.Name == "ncn.docs" {
@@ -109,7 +109,7 @@ func TestPostRebuildFaults(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 				arm(w)
 				require.NoError(t, ncn.PostRebuild(t.Context(), w.Site().Host("ncn-w001"), ncn.DocsPackage(writeDocsPackage(t))))
-				_, ok := w.Machine("ncn-w001").Package("docs-csm")
+				_, ok := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 				require.True(t, ok)
 			})
 		})
@@ -124,7 +124,7 @@ func TestPostRebuildRefuses(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, data, 0o600))
 		return file
 	}
-	rpm := fakes.RPM("docs-csm", "1.5.12", "1", "noarch")
+	rpm := fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch")
 	for name, c := range map[string]struct {
 		path, says string
 	}{
@@ -133,7 +133,7 @@ func TestPostRebuildRefuses(t *testing.T) {
 		"a device":         {"/dev/null", "not a regular file of at most 1 GiB"},
 		"text":             {write("text", []byte("<html>404</html>")), "no rpm package"},
 		"half a package":   {write("half", rpm[:150]), "no rpm package"},
-		"an option's name": {write("option", fakes.RPM("--eval", "1", "1", "noarch")), "missing or invalid"},
+		"an option's name": {write("option", fakes.BuildEmptyRPM("--eval", "1", "1", "noarch")), "missing or invalid"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -156,11 +156,11 @@ func TestPostRebuildInstallsWhatWasPlanned(t *testing.T) {
 		file := writeDocsPackage(t)
 		p, err := w.Site().Host("ncn-w001").Plan(t.Context(), ncn.OpRebuild, ncn.Worker, ncn.DocsPackage(file))
 		require.NoError(t, err)
-		require.NoError(t, os.WriteFile(file, fakes.RPM("docs-csm", "1.5.13", "1", "noarch"), 0o600))
+		require.NoError(t, os.WriteFile(file, fakes.BuildEmptyRPM("docs-csm", "1.5.13", "1", "noarch"), 0o600))
 		err = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal()))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "docs-csm-1.5.13-1.noarch")
-		_, ok := w.Machine("ncn-w001").Package("docs-csm")
+		_, ok := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 		require.False(t, ok)
 	})
 	synctest.Test(t, func(t *testing.T) {
@@ -192,7 +192,7 @@ func TestRebuildInstallsDocs(t *testing.T) {
 		}
 		require.Empty(t, cmp.Diff(lifecycle.VerdictWouldRun, got["docs"]))
 		require.NoError(t, lifecycle.Run(t.Context(), p, lifecycle.WithJournal(w.Journal())))
-		nevra, _ := w.Machine("ncn-w001").Package("docs-csm")
+		nevra, _ := w.Machine("ncn-w001").InstalledPackage("docs-csm")
 		require.Equal(t, "docs-csm-1.5.12-1.noarch", nevra)
 		require.Equal(t, 2, countCalls(w, fakes.Exec, "ncn.docs"))
 	})

@@ -16,30 +16,30 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// nodeClass stands for all nodes that boot one kind of image: the storage nodes, or the masters and workers. Its methods return the steps of a post-upgrade, which runs on one of these nodes.
-type nodeClass struct {
+// postUpgradeSteps stands for all nodes that boot one kind of image: the storage nodes, or the masters and workers. Its methods return the steps of a post-upgrade, which runs on one of these nodes.
+type postUpgradeSteps struct {
 	machine machine.Machine
 	site    *Site
 }
 
-func (p *planner) newNodeClass() nodeClass {
-	return nodeClass{p.facts.newMachine(p.site), p.site}
+func (p *planner) newPostUpgradeSteps() postUpgradeSteps {
+	return postUpgradeSteps{p.facts.newMachine(p.site), p.site}
 }
 
-func (c nodeClass) sameImageStep() lifecycle.Step {
+func (c postUpgradeSteps) checkSameImageStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "image-check", Effect: lifecycle.Read, Summary: "check that all nodes of the class run the same image",
 		Help: "Upgrade the other nodes, then continue the job.",
-		Do:   c.checkSameImage,
+		Do:   c.checkNodesRunSameImage,
 	}
 }
 
-func (c nodeClass) checkSameImage(ctx context.Context) error {
+func (c postUpgradeSteps) checkNodesRunSameImage(ctx context.Context) error {
 	nodes, err := c.site.Inventory.Nodes(ctx)
 	if err != nil {
 		return err
 	}
-	images := classImages{}
+	images := nodesByImage{}
 	for _, n := range nodes {
 		if !isSameImageClass(n.Role, c.machine.Node.Role) {
 			continue
@@ -55,7 +55,7 @@ func (c nodeClass) checkSameImage(ctx context.Context) error {
 		key := roleImage{n.Role, image}
 		images[key] = append(images[key], n.Name)
 	}
-	if ok, err := images.haveOneBase(ctx, c.site); ok || err != nil {
+	if ok, err := images.shareBaseImage(ctx, c.site); ok || err != nil {
 		return err
 	}
 	var all []string
@@ -67,16 +67,16 @@ func (c nodeClass) checkSameImage(ctx context.Context) error {
 		"the nodes run different images: %s; upgrade the others first", strings.Join(all, "; "))
 }
 
-// classImages has the nodes of a class, by role and image.
-type classImages map[roleImage][]string
+// nodesByImage has the nodes of a class, by role and image.
+type nodesByImage map[roleImage][]string
 
 type roleImage struct {
 	role lifecycle.Role
 	path string
 }
 
-// haveOneBase reports whether each role has one image, and all are made from the same base image.
-func (c classImages) haveOneBase(ctx context.Context, site *Site) (bool, error) {
+// shareBaseImage reports whether each role has one image, and all are made from the same base image.
+func (c nodesByImage) shareBaseImage(ctx context.Context, site *Site) (bool, error) {
 	roles, paths, bases := map[lifecycle.Role]bool{}, map[string]bool{}, map[string]bool{}
 	for key := range c {
 		roles[key.role], paths[key.path] = true, true
@@ -95,28 +95,28 @@ func (c classImages) haveOneBase(ctx context.Context, site *Site) (bool, error) 
 }
 
 // scriptStep runs the first of the scripts that the node has.
-func (c nodeClass) scriptStep(id, summary, help string, paths ...string) lifecycle.Step {
+func (c postUpgradeSteps) scriptStep(id, summary, help string, paths ...string) lifecycle.Step {
 	const scriptTimeout = 2 * time.Hour // applying the networking manifests is slow
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + scriptTimeout, Summary: summary, Help: help,
 		Do: func(ctx context.Context) error {
-			return c.runScriptLocked(ctx, "ncn.csm-script", machine.PrefixWithCount(paths)...)
+			return c.runScriptUnderNodeLock(ctx, "ncn.csm-script", machine.PrefixWithCount(paths)...)
 		},
 	}
 }
 
-func (c nodeClass) monitoringStep() lifecycle.Step {
+func (c postUpgradeSteps) deployCephMonitoringStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "monitoring", Effect: lifecycle.Idempotent, Timeout: step.CapacityTimeout + step.SettleTimeout, Summary: "deploy node-exporter and alertmanager",
 		Help: "Run ceph orch ls.",
 		Do: func(ctx context.Context) error {
-			return c.runScriptLocked(ctx, "ncn.ceph-monitoring")
+			return c.runScriptUnderNodeLock(ctx, "ncn.ceph-monitoring")
 		},
 	}
 }
 
-// runScriptLocked runs a script while holding the node's lock, so that no other run can take the node down. The target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the node.
-func (c nodeClass) runScriptLocked(ctx context.Context, name string, args ...string) error {
+// runScriptUnderNodeLock runs a script while holding the node's lock, so that no other run can take the node down. The target of a run that [Upgrade] starts is the post-upgrade, so the run itself does not lock the node.
+func (c postUpgradeSteps) runScriptUnderNodeLock(ctx context.Context, name string, args ...string) error {
 	node := c.machine.Node.Name
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	if e.Target == node || isNil(c.site.Journal) {

@@ -19,15 +19,15 @@ func TestPostUpgrade(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 1, Storage: 2})
 		s001 := w.Machine("ncn-s001").XName()
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), s001, func(e *bss.Entry) error {
-			return bss.SetUser(e, "runcmd", []any{"/srv/cray/update_ca_certs.py", "/srv/cray/storage-ceph-cloudinit.sh", "true"})
+			return bss.SetUserData(e, "runcmd", []any{"/srv/cray/update_ca_certs.py", "/srv/cray/storage-ceph-cloudinit.sh", "true"})
 		}))
 		for range 2 { // a second time changes nothing more
 			require.NoError(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m001")))
 			require.NoError(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-s001")))
 		}
-		require.Len(t, w.Machine("ncn-m001").Files("/var/log/csm"), 4)
+		require.Len(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4)
 		require.Equal(t, []string{"node-exporter", "alertmanager"}, w.CephServices())
-		commands, _ := bss.GetUser(getBSSEntry(t, w, s001), "runcmd")
+		commands, _ := bss.GetUserData(getBSSEntry(t, w, s001), "runcmd")
 		require.Equal(t, []any{"/srv/cray/update_ca_certs.py", "/srv/cray/scripts/common/pre-load-images.sh", "true"}, commands)
 	})
 }
@@ -58,7 +58,7 @@ func TestPostUpgradeRefusesDifferentImages(t *testing.T) {
 		err := ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-m002"))
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, "ncn-images/k8s/0.1.110 on ncn-w001; upgrade the others first")
-		require.Empty(t, w.Machine("ncn-m002").Files("/var/log/csm"))
+		require.Empty(t, w.Machine("ncn-m002").ListPathsUnder("/var/log/csm"))
 		require.ErrorIs(t, ncn.PostUpgrade(t.Context(), w.Site().Host("ncn-w001")), lifecycle.Precondition)
 	})
 }

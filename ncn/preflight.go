@@ -89,7 +89,7 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 	b.inJob = true
 	nodes := slices.DeleteFunc(b.members, func(m batchMember) bool { return m.Post })
 	f := &Forecast{Op: spec.Op, Nodes: mapParallel(nodes, func(m batchMember) NodeForecast { return b.forecastNode(ctx, m) })}
-	if !spec.Op.returnsNodeToService() {
+	if !spec.Op.takesOutAndReturnsNode() {
 		return f, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, planTimeout)
@@ -100,10 +100,10 @@ func (s *Site) buildForecast(ctx context.Context, spec Spec) (*Forecast, error) 
 	}
 	err = fillKubeVersions(ctx, s.Kube, f.Nodes)
 	if masters := byRole[lifecycle.Master]; err == nil && masters != nil && s.requireTransports(viaEtcd, viaBSS) == nil {
-		f.Etcd, err = etcdTolerance(ctx, s, masters)
+		f.Etcd, err = etcdFailureTolerance(ctx, s, masters)
 	}
 	if hosts := byRole[lifecycle.Storage]; err == nil && hosts != nil {
-		f.Ceph, err = s.cephTolerance(ctx, hosts)
+		f.Ceph, err = s.cephFailureTolerance(ctx, hosts)
 	}
 	return f, err
 }
@@ -120,8 +120,8 @@ func (b batch) forecastNode(ctx context.Context, m batchMember) NodeForecast {
 	})
 	f := NodeForecast{
 		Node: m.Host, Role: m.Role, XName: facts.Node.XName, RunningImage: facts.RunningImage, Armed: facts.Armed,
-		NextImage: facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.forNode(facts.Node).Image)),
-		Erases:    facts.WipeTargets, ErasesAtBoot: facts.erasedAtBoot(), KeptDisks: facts.Kept,
+		NextImage: facts.nextImage(cmp.Or(facts.RollbackImage, b.spec.narrowToNode(facts.Node).Image)),
+		Erases:    facts.WipeTargets, ErasesAtBoot: facts.disksErasedAtBoot(), KeptDisks: facts.Kept,
 		UpToDate: facts.UpToDate, Drains: p != nil && slices.Contains(stepIDs(p.Steps), "drain"),
 	}
 	if facts.OSDs != nil {
@@ -177,16 +177,16 @@ func fillKubeVersions(ctx context.Context, api kube.API, nodes []NodeForecast) e
 	return nil
 }
 
-func etcdTolerance(ctx context.Context, s *Site, masters []string) (*Tolerance, error) {
-	now, worst, err := controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory}.Tolerance(ctx, masters)
+func etcdFailureTolerance(ctx context.Context, s *Site, masters []string) (*Tolerance, error) {
+	now, worst, err := controlplane.Etcd{Cluster: s.Etcd, BSS: s.BSS, Inventory: s.Inventory}.FailureTolerance(ctx, masters)
 	if err != nil {
 		return nil, err
 	}
 	return &Tolerance{now, worst}, nil
 }
 
-// cephTolerance asks Ceph whether it can do without each of the nodes. While one node is out, Ceph may need all others.
-func (s *Site) cephTolerance(ctx context.Context, hosts []string) (*Tolerance, error) {
+// cephFailureTolerance asks Ceph whether it can do without each of the nodes. While one node is out, Ceph may need all others.
+func (s *Site) cephFailureTolerance(ctx context.Context, hosts []string) (*Tolerance, error) {
 	type answer struct {
 		okToStop bool
 		err      error

@@ -21,14 +21,14 @@ func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 	defer cancel()
 	o := newOptions(opts)
 	o.spec.Op, o.spec.Hosts, o.spec.Role = OpRebuild, []string{h.Name}, cmp.Or(o.spec.Role, AnyRole)
-	err := cmp.Or(h.checkSite(), h.site.requireTransports(viaExec, viaBSS, viaKube), o.spec.Check())
+	err := cmp.Or(h.checkSiteHasInventory(), h.site.requireTransports(viaExec, viaBSS, viaKube), o.spec.Check())
 	if len(o.run)+len(o.hooks.insert)+len(o.hooks.report) > 0 {
 		err = lifecycle.Invalid.Errorf("this call starts no run; leave out Before, After, WithReport and RunWith")
 	}
 	if err == nil {
 		p := newPlanner(h.site, o.spec, hooks{})
 		if err = p.checkUpgradePrerequisites(ctx, h.Name); err == nil {
-			err = p.newPlatform().CheckNotExcluded(ctx)
+			err = p.newPlatformNode().CheckNoExclusionLabel(ctx)
 		}
 	}
 	return lifecycle.Wrap(err, "ncn.CheckPrerequisites", h.Name)
@@ -36,7 +36,7 @@ func CheckPrerequisites(ctx context.Context, h Host, opts ...Option) error {
 
 // checkUpgradePrerequisites reads only the facts that the prerequisites depend on.
 func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) error {
-	if err := p.findNode(ctx, host); err != nil {
+	if err := p.findAndSetNode(ctx, host); err != nil {
 		return err
 	}
 	p.facts.InUpgrade = true
@@ -45,13 +45,13 @@ func (p *planner) checkUpgradePrerequisites(ctx context.Context, host string) er
 	if silent != nil && !lifecycle.KindOf(silent).Temporary() {
 		return silent
 	}
-	p.facts.HalfBuilt, r.isServingUnreachable = silent != nil || r.inspected.Wiped != "", silent != nil && r.isServing(ctx)
-	return step.All(r.readDocs, r.readBootParams, r.selectCommands, p.detectPlatform,
-		p.checkPrerequisites, p.checkConfigurationExists)(ctx)
+	p.facts.HalfBuilt, r.isServingUnreachable = silent != nil || r.inspected.Wiped != "", silent != nil && r.isNodeInService(ctx)
+	return step.ChainChecks(r.readDocsPackage, r.readBootParams, r.selectSiteCommands, p.detectPlatformFeatures,
+		p.checkPlatformPrerequisites, p.checkCFSConfigurationExists)(ctx)
 }
 
-// checkLaterRoles refuses the first node of an upgrade if the upgrade would halt at a later role. A half-rebuilt node is exempt.
-func (b batch) checkLaterRoles(ctx context.Context, first batchMember, f Facts) error {
+// checkLaterRolesPrerequisites refuses the first node of an upgrade if the upgrade would halt at a later role. A half-rebuilt node is exempt.
+func (b batch) checkLaterRolesPrerequisites(ctx context.Context, first batchMember, f Facts) error {
 	if b.spec.Op != OpUpgrade || b.job == "" || first != b.members[0] || f.Platform.IsOutOfService {
 		return nil
 	}
@@ -65,14 +65,14 @@ func (b batch) checkLaterRoles(ctx context.Context, first batchMember, f Facts) 
 		if !errors.Is(err, lifecycle.Precondition) { // other failures may be over before that node's turn
 			continue
 		}
-		if isUpToDate, _ := b.isUpToDate(ctx, m.Host, nil); !isUpToDate {
+		if isUpToDate, _ := b.isNodeWorkDone(ctx, m.Host, nil); !isUpToDate {
 			return lifecycle.Precondition.Errorf("the upgrade would halt at %s: %s", m.Host, err.Error())
 		}
 	}
 	return nil
 }
 
-func (p *planner) newPlatform() platform.Node {
+func (p *planner) newPlatformNode() platform.Node {
 	s, f := p.site, p.facts
 	n := platform.Node{
 		Machine: f.newMachine(s), Inventory: s.Inventory, Kube: s.Kube, BSS: s.BSS, CPS: s.CPS, Ceph: s.newCephClient(),
@@ -82,7 +82,7 @@ func (p *planner) newPlatform() platform.Node {
 		RenewsSessions: slices.Contains(f.Commands.After, platform.CheckISCSISessions),
 	}
 	if image := f.Record.Image; f.Unreachable && image != nil {
-		n.RunningImage = boot.ImagePath(image.MetalServer(""))
+		n.RunningImage = boot.ImagePathFromURL(image.MetalServerURL(""))
 	}
 	if s.IMS != nil {
 		n.ImageName = s.IMS.ImageName
@@ -90,10 +90,10 @@ func (p *planner) newPlatform() platform.Node {
 	return n
 }
 
-func (p *planner) detectPlatform(ctx context.Context) (err error) {
+func (p *planner) detectPlatformFeatures(ctx context.Context) (err error) {
 	f := &p.facts
 	f.Platform.IsOutOfService = f.HalfBuilt && !p.reader.isServingUnreachable
-	if f.Platform, err = p.newPlatform().Detect(ctx); err != nil {
+	if f.Platform, err = p.newPlatformNode().DetectFeatures(ctx); err != nil {
 		return err
 	}
 	if f.Node.Role == lifecycle.Master && f.LacksFiles && !f.Platform.DocsOnMaster && p.spec.Docs == "" {
@@ -103,8 +103,8 @@ func (p *planner) detectPlatform(ctx context.Context) (err error) {
 	return ctx.Err()
 }
 
-func (p *planner) checkPrerequisites(ctx context.Context) error {
-	return p.newPlatform().CheckPrerequisites(ctx)
+func (p *planner) checkPlatformPrerequisites(ctx context.Context) error {
+	return p.newPlatformNode().CheckPrerequisites(ctx)
 }
 
 func (p *planner) detectCilium(ctx context.Context) (err error) {

@@ -63,21 +63,21 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 			w.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) { n.Labels["iuf-prevent-rollout"] = "true" })
 		}},
 		"DVS module": {node: "ncn-w002", names: "DVS", waiver: "dvs", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.ProjectByDVS(workers...)
+			w.EnableDVSProjection(workers...)
 			require.NoError(t, w.Machine("ncn-w003").Remove("/sys/module/dvs"))
 		}},
 		"CPS pod": {node: "ncn-w002", names: "CPS", waiver: "dvs", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.ProjectByDVS("ncn-w001", "ncn-w002")
+			w.EnableDVSProjection("ncn-w001", "ncn-w002")
 			putFile(t, w, "ncn-w003", "/sys/module/dvs/version", "")
 		}},
 		"iSCSI targets": {node: "ncn-w002", names: "sbps-marshal", waiver: "iscsi-targets", setUp: func(_ *testing.T, w *fakes.Cluster, s *ncn.Site) {
-			w.ProjectByISCSI(workers...)
+			w.EnableISCSIProjection(workers...)
 			renew, _ := siteCommand(w, "iscsi-sessions")
 			s.AfterNode = []ncn.NodeCommand{renew}
-			w.Machine("ncn-w003").SetService("sbps-marshal.service", false)
+			w.Machine("ncn-w003").SetServiceEnabled("sbps-marshal.service", false)
 		}},
 		"iSCSI sessions": {node: "ncn-w002", names: "iscsi_post_rollout.sh", waiver: "iscsi-sessions", setUp: func(_ *testing.T, w *fakes.Cluster, _ *ncn.Site) {
-			w.ProjectByISCSI(workers...)
+			w.EnableISCSIProjection(workers...)
 		}},
 		"Hook object": {node: "ncn-w002", names: "unmount-lustre", waiver: "hooks", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
 			require.NoError(t, w.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{"apiVersion": "cray-nls.hpe.com/v1",
@@ -99,7 +99,7 @@ func TestMissingPrerequisiteIsNamedAndChangesNothing(t *testing.T) {
 		},
 		"cleanup.sh": {node: "ncn-w002", names: "cleanup.sh", waiver: "release-upgrade", setUp: func(t *testing.T, w *fakes.Cluster, _ *ncn.Site) {
 			require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-w002").XName(), func(e *bss.Entry) error {
-				return bss.SetUser(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
+				return bss.SetUserData(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
 			}))
 		}},
 		"etcd operator": {
@@ -166,7 +166,7 @@ func TestUpgradeOfEachRelease(t *testing.T) {
 	for _, release := range []fakes.Release{fakes.CSM12, fakes.CSM14, fakes.CSM16} {
 		t.Run(string(release), func(t *testing.T) {
 			runOnRelease(t, release, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-				w.AddConfiguration("management-25.3")
+				w.AddCFSConfiguration("management-25.3")
 				k8s, ceph := release.NextImages()
 				require.NoError(t, ncn.Upgrade(t.Context(), s, nineNodes, ncn.Configuration("management-25.3"),
 					ncn.Image(k8s.Path, k8s.Version), ncn.StorageImage(ceph.Path, ceph.Version)))
@@ -174,12 +174,12 @@ func TestUpgradeOfEachRelease(t *testing.T) {
 					want := map[bool]bss.Image{false: k8s, true: ceph}[roleByName(m.Name()) == ncn.Storage]
 					line, err := m.ReadFile("/proc/cmdline")
 					require.NoError(t, err)
-					require.Contains(t, string(line), want.MetalServer(""))
+					require.Contains(t, string(line), want.MetalServerURL(""))
 					c, err := s.CFS.Component(t.Context(), m.XName())
 					require.NoError(t, err)
 					require.Equal(t, "management-25.3 configured", c.Desired+" "+string(c.Status), m.Name())
 				}
-				require.Contains(t, w.Machine("ncn-m001").Files("/var/log/csm"), "/var/log/csm/upgrade_control_plane.sh")
+				require.Contains(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), "/var/log/csm/upgrade_control_plane.sh")
 			})
 		})
 	}
@@ -202,7 +202,7 @@ func TestPromotionInstallsTheDocs(t *testing.T) {
 				}
 				require.NoError(t, ncn.Rebuild(t.Context(), s.Host("ncn-m001"), ncn.Master, option))
 				for master, want := range map[string]bool{"ncn-m001": true, "ncn-m002": true, "ncn-m003": false} {
-					_, has := w.Machine(master).Package("docs-csm")
+					_, has := w.Machine(master).InstalledPackage("docs-csm")
 					require.Equal(t, want, has, master)
 				}
 			})
@@ -225,7 +225,7 @@ func TestTwoISCSITargetsServeThroughoutARollout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 4})
 		s, workers := w.Site(), []string{"ncn-w001", "ncn-w002", "ncn-w003", "ncn-w004"}
-		w.ProjectByISCSI(workers...)
+		w.EnableISCSIProjection(workers...)
 		renew, renewed := siteCommand(w, "iscsi-sessions")
 		s.AfterNode = []ncn.NodeCommand{renew}
 		spec := ncn.Spec{Op: ncn.OpRebuild, Role: ncn.Worker, Hosts: workers, Policy: rollout.Policy{MaxConcurrent: 3}}
@@ -241,13 +241,13 @@ func TestTwoISCSITargetsServeThroughoutARollout(t *testing.T) {
 
 func TestWorkerIsNotErasedAfterAnotherServerHasFailed(t *testing.T) {
 	runOnRelease(t, fakes.CSM14, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		w.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
+		w.EnableDVSProjection("ncn-w001", "ncn-w002", "ncn-w003")
 		s.Timeouts.Capacity = 3 * time.Minute
 		p, err := s.Host("ncn-w002").Plan(t.Context(), ncn.OpRebuild, ncn.Worker)
 		require.NoError(t, err)
 		require.NoError(t, w.Machine("ncn-w003").Remove("/sys/module/dvs"))
 		require.ErrorIs(t, s.Run(t.Context(), p), lifecycle.Timeout)
-		require.NotEmpty(t, w.Machine("ncn-w002").Files("/root/.ssh/id_rsa"))
+		require.NotEmpty(t, w.Machine("ncn-w002").ListPathsUnder("/root/.ssh/id_rsa"))
 		require.False(t, isCordoned(w, "ncn-w002"))
 	})
 }
@@ -292,9 +292,9 @@ func TestStorageNodeGetsDiskSpaceAndCephImages(t *testing.T) {
 		w.OnCall(func(c fakes.Call) error {
 			switch c.Name {
 			case "ncn.wipe-start":
-				cleaned = len(m.Files("/var/log/csm/cleanup-live-images.sh")) > 0
+				cleaned = len(m.ListPathsUnder("/var/log/csm/cleanup-live-images.sh")) > 0
 			case "ncn.ceph-return":
-				require.Len(t, m.Images(), 5)
+				require.Len(t, m.PulledImages(), 5)
 			}
 			return nil
 		}, nil)
@@ -320,10 +320,10 @@ func TestCrashReportDoesNotFailTheRebuild(t *testing.T) {
 func TestPostUpgradeKeepsCilium(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), bss.Global, func(e *bss.Entry) error {
-			return bss.SetMeta(e, "k8s-primary-cni", "cilium")
+			return bss.SetMetaData(e, "k8s-primary-cni", "cilium")
 		}))
 		require.NoError(t, ncn.PostUpgrade(t.Context(), s.Host("ncn-m001")))
-		ran := w.Machine("ncn-m001").Files("/var/log/csm")
+		ran := w.Machine("ncn-m001").ListPathsUnder("/var/log/csm")
 		require.Contains(t, ran, "/var/log/csm/upgrade_control_plane.sh")
 		require.NotContains(t, ran, "/var/log/csm/apply-networking-manifests.sh")
 	})

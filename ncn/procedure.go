@@ -25,9 +25,9 @@ type runbook struct {
 	finally []lifecycle.Step
 }
 
-func (r *runbook) checkAtPlanning(checks ...step.Check) { r.checks = append(r.checks, checks...) }
-func (r *runbook) addSteps(steps ...lifecycle.Step)     { r.steps = append(r.steps, steps...) }
-func (r *runbook) addFinally(steps ...lifecycle.Step)   { r.finally = append(r.finally, steps...) }
+func (r *runbook) addPlanningChecks(checks ...step.Check) { r.checks = append(r.checks, checks...) }
+func (r *runbook) addSteps(steps ...lifecycle.Step)       { r.steps = append(r.steps, steps...) }
+func (r *runbook) addFinally(steps ...lifecycle.Step)     { r.finally = append(r.finally, steps...) }
 
 // lazyRunbook delays building the components of a node until the runbook is needed, which is after the facts were read.
 func lazyRunbook[T any](parts func() T, write func(T) runbook) func() runbook {
@@ -41,14 +41,14 @@ func allRoles() []lifecycle.Role {
 // selectProcedure returns the procedure of the spec's operation for the node.
 func (p *planner) selectProcedure() (procedure, error) {
 	if p.facts.UpToDate {
-		return p.addSiteSteps(p.upToDateProcedure()), nil
+		return p.addSiteSpecificSteps(p.verifyOnlyProcedure()), nil
 	}
-	if proc := p.procedureFor(p.facts.Node.Role); proc.runbook != nil {
-		return p.addSiteSteps(proc), nil
+	if proc := p.procedureForRole(p.facts.Node.Role); proc.runbook != nil {
+		return p.addSiteSpecificSteps(proc), nil
 	}
 	var roles []string
 	for _, role := range allRoles() {
-		if p.procedureFor(role).runbook != nil {
+		if p.procedureForRole(role).runbook != nil {
 			roles = append(roles, string(role)+"s")
 		}
 	}
@@ -56,8 +56,8 @@ func (p *planner) selectProcedure() (procedure, error) {
 		p.facts.Node.Role, p.spec.Op, strings.Join(roles, " and "))
 }
 
-// procedureFor returns the zero procedure if the operation is not for the role.
-func (p *planner) procedureFor(role lifecycle.Role) procedure {
+// procedureForRole returns the zero procedure if the operation is not for the role.
+func (p *planner) procedureForRole(role lifecycle.Role) procedure {
 	byRole := map[lifecycle.Role]func() procedure{
 		lifecycle.Worker: p.workerProcedure, lifecycle.Master: p.masterProcedure, lifecycle.Storage: p.storageProcedure,
 	}
@@ -67,7 +67,7 @@ func (p *planner) procedureFor(role lifecycle.Role) procedure {
 	if proc := byRole[role](); proc.runbook != nil {
 		return proc
 	}
-	if p.spec.Op.isRestart() {
+	if p.spec.Op.isRestartOrPowerOp() {
 		return p.restartProcedure()
 	}
 	return p.commonProcedure(role)
@@ -79,53 +79,53 @@ func (p *planner) commonProcedure(role lifecycle.Role) procedure {
 	case op == OpBackup:
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.readFiles, r.readClusterState, r.planBackup},
-			runbook: lazyRunbook(p.newNode, node.planBackup),
+			reads:   []step.Check{r.readIdentity, r.readBackupState, r.tryReadKubeAndCPS, r.planBackup},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planBackup),
 		}
 	case op == OpRestore:
 		return procedure{
 			needs:   []string{viaExec, viaBackups},
-			reads:   []step.Check{r.readIdentity, r.readFiles, r.planRestore},
-			runbook: lazyRunbook(p.newNode, node.planRestore),
+			reads:   []step.Check{r.readIdentity, r.readBackupState, r.selectBackupToRestore},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planRestore),
 		}
 	case op == OpSetBootParameters:
-		return procedure{needs: []string{viaBSS}, runbook: lazyRunbook(p.newNode, node.planSetBootParameters)}
+		return procedure{needs: []string{viaBSS}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planSetBootParameters)}
 	case op == OpDisarm:
 		return procedure{
 			needs:   []string{viaBSS},
 			reads:   []step.Check{r.findInterruptedRun},
-			runbook: lazyRunbook(p.newNode, node.planDisarm),
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planDisarm),
 		}
 	case op == OpValidate: // its transports depend on the suites
 		return procedure{
 			optional: []string{viaChecks},
 			reads:    []step.Check{r.checkPoweredOn},
-			runbook:  lazyRunbook(p.newNode, node.planValidate),
+			runbook:  lazyRunbook(p.newNodeComponents, nodeComponents.planValidate),
 		}
 	case op == OpPostRebuild && inKube:
 		return procedure{
 			needs:   []string{viaBSS},
-			reads:   []step.Check{r.readDocs},
-			runbook: lazyRunbook(p.newNode, node.planPostRebuild),
+			reads:   []step.Check{r.readDocsPackage},
+			runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planPostRebuild),
 		}
 	case op == OpUncordon && inKube:
-		return procedure{needs: []string{viaKube}, runbook: lazyRunbook(p.newNode, node.planUncordon)}
+		return procedure{needs: []string{viaKube}, runbook: lazyRunbook(p.newNodeComponents, nodeComponents.planUncordon)}
 	}
 	return procedure{}
 }
 
-// rebuildReads returns the reads of a rebuild, with those of the node's role in the middle.
-func (r *factReader) rebuildReads(ofRole ...step.Check) []step.Check {
+// factReadsForRebuild returns the reads of a rebuild, with those of the node's role in the middle.
+func (r *factReader) factReadsForRebuild(ofRole ...step.Check) []step.Check {
 	return slices.Concat([]step.Check{
-		r.checkNotSelf, r.readDocs, r.readNodeToRebuild, r.selectRollbackImage, r.readBootParams, r.detectFinishOnly,
-		r.skipIfFinishOnly(r.selectDisks),
-	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
+		r.checkNotLocalNode, r.readDocsPackage, r.readIdentityAndBackupState, r.selectRollbackImage, r.readBootParams, r.detectAlreadyInstalled,
+		r.skipIfAlreadyInstalled(r.selectDisksToWipe),
+	}, ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange})
 }
 
-// wipeReads is rebuildReads for a wipe.
-func (r *factReader) wipeReads(ofRole ...step.Check) []step.Check {
-	return slices.Concat([]step.Check{r.checkNotSelf, r.readIdentity, r.selectDisks, r.readFiles, r.readBootParams},
-		ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKey})
+// factReadsForWipe is factReadsForRebuild for a wipe.
+func (r *factReader) factReadsForWipe(ofRole ...step.Check) []step.Check {
+	return slices.Concat([]step.Check{r.checkNotLocalNode, r.readIdentity, r.selectDisksToWipe, r.readBackupState, r.readBootParams},
+		ofRole, []step.Check{r.planBackupBeforeErasing, r.planHostKeyChange})
 }
 
 // selectRebuildRunbook selects the runbook of a rebuild by the state of the node.
@@ -141,12 +141,12 @@ func selectRebuildRunbook[T any](p *planner, parts func() T, answers, unreachabl
 	}
 }
 
-// withoutDryRunAfter skips, in a dry run, the checks of all steps after the given one, because the node answers only after that step.
-func (r runbook) withoutDryRunAfter(id string) runbook {
+// skipDryRunChecksAfter skips, in a dry run, the checks of all steps after the given one, because the node answers only after that step.
+func (r runbook) skipDryRunChecksAfter(id string) runbook {
 	later := r.steps[slices.Index(stepIDs(r.steps), id)+1:]
 	for _, steps := range [][]lifecycle.Step{later, r.finally} {
 		for i, s := range steps {
-			steps[i].Precondition = step.All(step.EndDryRun, s.Precondition)
+			steps[i].Precondition = step.ChainChecks(step.SkipRestInDryRun, s.Precondition)
 			if s.Done != nil {
 				steps[i].Done = func(ctx context.Context) (bool, error) {
 					if lifecycle.InDryRun(ctx) {
@@ -161,69 +161,69 @@ func (r runbook) withoutDryRunAfter(id string) runbook {
 }
 
 // identifyByBMCStep is the first step for a node that does not answer.
-func (n node) identifyByBMCStep() lifecycle.Step {
-	return n.bmc.IdentifyStep(n.returnGate.Inventory, n.state.Record.UUID)
+func (n nodeComponents) identifyByBMCStep() lifecycle.Step {
+	return n.bmc.IdentifyUnreachableNodeStep(n.returnGate.Inventory, n.state.Record.UUID)
 }
 
 // armWhileOffStep arms a node whose disks no wipe has checked. The checks in before run first.
-func (n node) armWhileOffStep(before ...step.Check) lifecycle.Step {
-	arm := n.params.ArmStep()
-	arm.Precondition = step.All(step.EndDryRun, step.All(before...), n.bmc.CheckOff)
+func (n nodeComponents) armWhileOffStep(before ...step.Check) lifecycle.Step {
+	arm := n.params.ArmDiskWipeStep()
+	arm.Precondition = step.ChainChecks(step.SkipRestInDryRun, step.ChainChecks(before...), n.bmc.CheckOff)
 	return arm
 }
 
-func (n node) planBackup() (r runbook) {
-	r.addSteps(n.machine.IdentifyStep())
+func (n nodeComponents) planBackup() (r runbook) {
+	r.addSteps(n.machine.VerifyIdentityStep())
 	r.addSteps(n.files.BackupStep())
 	return r
 }
 
-func (n node) planRestore() (r runbook) {
-	r.addSteps(n.machine.IdentifyStep())
+func (n nodeComponents) planRestore() (r runbook) {
+	r.addSteps(n.machine.VerifyIdentityStep())
 	r.addSteps(n.files.RestoreSteps()...)
 	if n.machine.Node.Role == lifecycle.Master {
-		r.addSteps(controlplane.LoadKeysStep(n.machine))
+		r.addSteps(controlplane.ReloadEncryptionKeysStep(n.machine))
 	}
 	return r
 }
 
-func (n node) planSetBootParameters() (r runbook) {
-	r.addSteps(n.params.SetStep())
+func (n nodeComponents) planSetBootParameters() (r runbook) {
+	r.addSteps(n.params.SetImageAndGlobalsStep())
 	return r
 }
 
-func (n node) planDisarm() (r runbook) {
-	r.addSteps(n.params.DisarmStep("disarm"))
+func (n nodeComponents) planDisarm() (r runbook) {
+	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
 	return r
 }
 
-func (n node) planValidate() (r runbook) {
-	n.addValidation(&r)
+func (n nodeComponents) planValidate() (r runbook) {
+	n.addGossTestStep(&r)
 	return r
 }
 
-// addValidation adds no step to a rebuild without tests.
-func (n node) addValidation(r *runbook) {
+// addGossTestStep adds no step to a rebuild without tests.
+func (n nodeComponents) addGossTestStep(r *runbook) {
 	if n.tests != nil {
-		r.checkAtPlanning(n.tests.CheckTransports)
-		r.addSteps(n.tests.Step())
+		r.addPlanningChecks(n.tests.CheckTransports)
+		r.addSteps(n.tests.RunSuitesStep())
 	}
 }
 
-func (n node) planPostRebuild() (r runbook) {
-	r.addSteps(n.docs.Steps()...)
-	r.addSteps(n.params.DisarmStep("disarm"))
-	r.addSteps(n.params.KeepOverlayStep("overlay-keep"))
+func (n nodeComponents) planPostRebuild() (r runbook) {
+	r.addSteps(n.docs.InstallPackageSteps()...)
+	r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
+	r.addSteps(n.params.ClearOverlayResetStep("overlay-keep"))
 	return r
 }
 
-func (n node) planDrain() (r runbook) {
-	r.checkAtPlanning(n.drain.Outage.PrecheckEviction, n.drain.Outage.PrecheckCapacity)
-	r.addSteps(n.drain.Step())
+func (n nodeComponents) planDrain() (r runbook) {
+	r.addPlanningChecks(n.drain.Outage.PrecheckEviction, n.drain.Outage.PrecheckCapacity)
+	r.addSteps(n.drain.CordonAndEvictStep())
 	return r
 }
 
-func (n node) planUncordon() (r runbook) {
+func (n nodeComponents) planUncordon() (r runbook) {
 	r.addSteps(n.kube.UncordonStep())
 	return r
 }

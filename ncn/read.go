@@ -47,23 +47,23 @@ func (r *factReader) checkPoweredOn(ctx context.Context) error {
 	return nil
 }
 
-func (r *factReader) readDocs(context.Context) (err error) {
+func (r *factReader) readDocsPackage(context.Context) (err error) {
 	if r.spec.Docs == "" {
 		return nil
 	}
 	if err = r.site.requireTransports(viaExec); err == nil {
-		r.facts.Docs, err = docs.Read(r.spec.Docs)
+		r.facts.Docs, err = docs.ReadRPMInfo(r.spec.Docs)
 	}
 	return err
 }
 
 func (r *factReader) readIdentity(ctx context.Context) error {
-	id, err := r.newMachine().Identify(ctx)
+	id, err := r.newMachine().ReadVerifiedIdentity(ctx)
 	if err != nil {
 		return err
 	}
 	f := r.facts
-	f.UUID, f.Boot, f.Installed, f.RunningImage = id.UUID, id.Boot, id.Installed, boot.ImageOf(id.CmdLine)
+	f.UUID, f.Boot, f.Installed, f.RunningImage = id.UUID, id.Boot, id.Installed, boot.ImageFromCmdline(id.CmdLine)
 	r.inspected = id
 	return nil
 }
@@ -79,12 +79,12 @@ func (r *factReader) readRestartState(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		f.Armed = bss.IsArmed(e)
+		f.Armed = bss.IsDiskWipeArmed(e)
 	}
 	switch err := r.readIdentity(ctx); {
 	case err == nil:
 		id := r.inspected
-		f.Wiped, f.LiveDir = id.Wiped != "" && id.Ceph == "", boot.LiveDirOf(id.CmdLine)
+		f.Wiped, f.LiveDir = id.Wiped != "" && id.Ceph == "", boot.LiveDirFromCmdline(id.CmdLine)
 		f.FromDisk = f.RunningImage == ""
 		return nil
 	case r.spec.Force != "" || op == OpPowerOn:
@@ -99,7 +99,7 @@ func (r *factReader) readRestartState(ctx context.Context) error {
 	}
 }
 
-func (r *factReader) selectDisks(ctx context.Context) error {
+func (r *factReader) selectDisksToWipe(ctx context.Context) error {
 	if r.facts.Node.XName == "" {
 		return lifecycle.Precondition.Errorf(
 			"only a node with an xname and a DMI UUID can be erased; add its xname to the inventory")
@@ -107,27 +107,27 @@ func (r *factReader) selectDisks(ctx context.Context) error {
 	if r.facts.Unreachable {
 		return nil
 	}
-	devices, _, err := disk.List(ctx, r.newMachine())
+	devices, _, err := disk.ListBlockDevices(ctx, r.newMachine())
 	if err != nil {
 		return err
 	}
-	selection, err := disk.Select(devices, r.facts.Node.Role)
+	selection, err := disk.SelectForWipe(devices, r.facts.Node.Role)
 	if err == nil {
 		r.facts.Selection = selection
 	}
 	return err
 }
 
-func (r *factReader) readOSDs(ctx context.Context) (err error) {
+func (r *factReader) readOSDsToDestroy(ctx context.Context) (err error) {
 	if r.spec.DestroyOSDs {
 		host := ceph.Host{Client: r.site.newCephClient(), Machine: r.newMachine()}
-		r.facts.OSDs, err = host.ReadOSDs(ctx, r.facts.Kept)
+		r.facts.OSDs, err = host.FindOSDsToDestroy(ctx, r.facts.Kept)
 	}
 	return err
 }
 
-func (r *factReader) readMember(ctx context.Context) (err error) {
-	r.facts.Etcd, err = r.newEtcd().ReadMember(ctx)
+func (r *factReader) readEtcdMember(ctx context.Context) (err error) {
+	r.facts.Etcd, err = r.newEtcd().ReadRemovableMember(ctx)
 	return err
 }
 
@@ -141,7 +141,7 @@ func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	f := r.facts
 	if f.Kube, err = kube.SnapshotNode(ctx, r.site.Kube, f.Node.Name, kube.WithOwner(f.Plan)); err != nil {
 		if errors.Is(err, lifecycle.NotFound) {
-			r.addLostKubeState()
+			r.mergeLostLabelsAndTaints()
 			return nil
 		}
 		return err
@@ -156,28 +156,28 @@ func (r *factReader) readKubeNode(ctx context.Context) (err error) {
 	isLeft := ended != "" || by != "" && slices.Contains(r.files.Last.Runs, by) // this journal may lack the run
 	// A new installation does not inherit the cordon of a run, not even from the record of a backup.
 	isVoid := kube.CordonedInRun(n) && (f.installsSystem(r.spec.Op) || r.spec.Op == OpBackup)
-	if isVoid || isLeft && (!r.spec.Op.restartsInPlace() || opOfKind(ended).restartsInPlace()) {
+	if isVoid || isLeft && (!r.spec.Op.isRebootOrMaintain() || opOfKind(ended).isRebootOrMaintain()) {
 		f.Kube.Cordoned, f.Kube.CordonedBy, f.CordonedByRun = false, "", by
 	}
-	r.addLostKubeState()
+	r.mergeLostLabelsAndTaints()
 	return nil
 }
 
-// readServices reads which images and projections the other workers must take over.
-func (r *factReader) readServices(ctx context.Context) (err error) {
+// readNexusImagesAndProjections reads which images and projections the other workers must take over.
+func (r *factReader) readNexusImagesAndProjections(ctx context.Context) (err error) {
 	if r.facts.Images, err = services.NexusImages(ctx, r.site.Kube); err != nil {
 		return err
 	}
-	return r.readProjections(ctx)
+	return r.readCPSProjections(ctx)
 }
 
-func (r *factReader) readProjections(ctx context.Context) (err error) {
+func (r *factReader) readCPSProjections(ctx context.Context) (err error) {
 	f := r.facts
 	if r.site.CPS == nil || f.Node.Role != lifecycle.Worker {
 		return nil
 	}
 	f.Projections, err = services.ReadProjections(ctx, r.site.CPS, f.Node.Name)
-	isLost := r.isKubeLost || r.files.IsUnfinished() || r.inspected.Wiped != ""
+	isLost := r.isKubeLost || r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""
 	f.Projections.WasProjector, r.hasReadCPS = f.Projections.WasProjector || isLost && r.files.Last.WasProjector, err == nil
 	return err
 }
@@ -194,18 +194,18 @@ func (r *factReader) readBootParams(ctx context.Context) error {
 			return err
 		}
 	}
-	f.LastFetch, err = r.site.BSS.LastFetch(ctx, f.Node.XName, bss.BootScript)
+	f.LastFetch, err = r.site.BSS.LastFetchTime(ctx, f.Node.XName, bss.BootScript)
 	return err
 }
 
 // checkMayBootArmed refuses to reboot an armed node without a recorded wipe or AllowErase (I7).
 func (r *factReader) checkMayBootArmed(ctx context.Context) error {
 	if r.facts.Node.Role == lifecycle.Storage {
-		if err := (ceph.FirstBoot{BSS: r.site.BSS, Node: r.facts.Node}).CheckNotArmed(ctx); err != nil {
+		if err := (ceph.FirstBoot{BSS: r.site.BSS, Node: r.facts.Node}).CheckDiskWipeNotArmed(ctx); err != nil {
 			return err
 		}
 	}
-	if bss.IsArmed(bss.Entry{Params: r.facts.Previous.Params}) && r.inspected.Wiped == "" && !r.spec.AllowErase {
+	if bss.IsDiskWipeArmed(bss.Entry{Params: r.facts.Previous.Params}) && r.inspected.Wiped == "" && !r.spec.AllowErase {
 		return lifecycle.Precondition.Errorf("metal.no-wipe is not 1, so that this boot would erase the node's disks, " +
 			"and the node shows no wipe; to keep them, disarm it (operation disarm); " +
 			"if it was wiped and does not answer since, allow the erasing (allowErase)")
@@ -213,8 +213,8 @@ func (r *factReader) checkMayBootArmed(ctx context.Context) error {
 	return nil
 }
 
-// checkImageFitsWipe refuses an image that a wiped storage node could not install.
-func (r *factReader) checkImageFitsWipe(ctx context.Context) error {
+// checkImageFitsWipedStorage refuses an image that a wiped storage node could not install.
+func (r *factReader) checkImageFitsWipedStorage(ctx context.Context) error {
 	f := r.facts
 	if f.Node.Role != lifecycle.Storage || r.site.Exec == nil {
 		return nil
@@ -232,15 +232,15 @@ func (r *factReader) checkImageFitsWipe(ctx context.Context) error {
 	if r.spec.Op == OpReboot && id.Ceph != "" {
 		return lifecycle.Precondition.Errorf("Ceph runs on a system that was wiped, and may not survive a boot; rebuild the node")
 	}
-	devices, _, err := disk.List(ctx, r.newMachine())
+	devices, _, err := disk.ListBlockDevices(ctx, r.newMachine())
 	next := f.nextImage(r.spec.Image)
 	switch old := strings.HasPrefix(next, boot.OldImages); {
 	case err != nil:
 		return err
-	case !old && disk.LacksPartitionTable(devices):
+	case !old && disk.SystemDiskLacksPartitionTable(devices):
 		return lifecycle.Precondition.Errorf("the wipe has erased the partition tables, and %s may not boot without "+
 			"them; finish with an image in ncn-images, then upgrade with a rebuild", next)
-	case old && r.spec.Op == OpReboot && !disk.LacksPartitionTable(devices):
+	case old && r.spec.Op == OpReboot && !disk.SystemDiskLacksPartitionTable(devices):
 		return lifecycle.Precondition.Errorf("the node was wiped for an image in boot-images, and %s would not be "+
 			"installed; set such an image (operation boot-parameters), or rebuild the node", next)
 	}

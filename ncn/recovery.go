@@ -88,7 +88,7 @@ func (s *Site) FindBackup(ctx context.Context, host string) (string, error) {
 	}
 	node := lifecycle.Node{Name: host}
 	state, err := files.Backup{Machine: s.newMachine(node), Store: s.Backups, Options: s.BackupOptionsOf(node)}.
-		ReadState(ctx, machine.Identity{})
+		LocateNodeFiles(ctx, machine.Identity{})
 	if err == nil && (state.Ambiguity != "" || state.Source == NoFiles) {
 		err = lifecycle.NotFound.Errorf("%s; make a backup, or name one", cmp.Or(state.Ambiguity, "the node was rebuilt without files"))
 	}
@@ -102,40 +102,40 @@ func (r *factReader) newBackup() files.Backup {
 	node := r.facts.Node
 	return files.Backup{
 		Machine: r.newMachine(), Store: r.site.Backups, Options: r.site.BackupOptionsOf(node),
-		Record: files.Record{Paths: r.spec.extraPaths(r.site, node)},
+		Record: files.Record{Paths: r.spec.extraBackupPaths(r.site, node)},
 	}
 }
 
-// extraPaths returns the paths to back up that the request and the site add to those of the role.
-func (s Spec) extraPaths(site *Site, node lifecycle.Node) []string {
+// extraBackupPaths returns the paths to back up that the request and the site add to those of the role.
+func (s Spec) extraBackupPaths(site *Site, node lifecycle.Node) []string {
 	return slices.Concat(s.Paths, site.BackupPaths[node.Role])
 }
 
-// readFiles finds out where the node's files are. At a site without a store, they are on the node.
-func (r *factReader) readFiles(ctx context.Context) (err error) {
-	if err := checkPaths(r.spec.extraPaths(r.site, r.facts.Node)); err != nil {
+// readBackupState finds out where the node's files are. At a site without a store, they are on the node.
+func (r *factReader) readBackupState(ctx context.Context) (err error) {
+	if err := checkBackupPaths(r.spec.extraBackupPaths(r.site, r.facts.Node)); err != nil {
 		return err
 	}
 	if r.files.OnNode = true; r.site.Backups != nil {
-		r.files, err = r.newBackup().ReadState(ctx, r.inspected)
+		r.files, err = r.newBackup().LocateNodeFiles(ctx, r.inspected)
 	}
 	return err
 }
 
-// readNodeToRebuild is readIdentity and readFiles for a node that need not answer.
-func (r *factReader) readNodeToRebuild(ctx context.Context) error {
+// readIdentityAndBackupState is readIdentity and readFiles for a node that need not answer.
+func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
 	silent := r.newMachine().CheckReachable(ctx)
 	if silent == nil {
 		if err := r.readIdentity(ctx); err != nil {
 			return err
 		}
 	}
-	err := cmp.Or(ctx.Err(), r.readFiles(ctx))
-	if r.facts.HalfBuilt = r.files.IsUnfinished() || r.inspected.Wiped != ""; err != nil || silent == nil {
+	err := cmp.Or(ctx.Err(), r.readBackupState(ctx))
+	if r.facts.HalfBuilt = r.files.IsRebuildUnfinished() || r.inspected.Wiped != ""; err != nil || silent == nil {
 		return err
 	}
 	hasSSH := errors.Is(silent, lifecycle.Denied) || errors.Is(silent, lifecycle.Unauthenticated)
-	r.isServingUnreachable = r.isServing(ctx)
+	r.isServingUnreachable = r.isNodeInService(ctx)
 	r.facts.Alive = hasSSH || r.isServingUnreachable
 	hasConsent := r.spec.Unreachable
 	if !hasConsent && !r.isServingUnreachable {
@@ -150,9 +150,9 @@ func (r *factReader) readNodeToRebuild(ctx context.Context) error {
 	return nil
 }
 
-// isServing reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
+// isNodeInService reports whether Kubernetes or Ceph has the node in service, or cannot be asked. A
 // new Node that no rebuild has completed does not count.
-func (r *factReader) isServing(ctx context.Context) bool {
+func (r *factReader) isNodeInService(ctx context.Context) bool {
 	if r.facts.Node.Role == lifecycle.Storage {
 		status, err := r.site.newCephClient().HostStatus(ctx, r.facts.Node.Name)
 		return err != nil || status.Up && status.OSDs > 0
@@ -178,7 +178,7 @@ func (r *factReader) isLeftDownByLastAttempt(ctx context.Context, hasSSH bool) (
 			return slices.Contains(ids, s.ID) && (s.Begun || s.Outcome != "")
 		})
 	}
-	isLastWord := r.files.Newest() == last.Backup || r.files.Newest() == last.Newest
+	isLastWord := r.files.NewestBackupPrefix() == last.Backup || r.files.NewestBackupPrefix() == last.Newest
 	isWiped := slices.ContainsFunc(status.Steps, func(s lifecycle.StepStatus) bool {
 		return s.ID == "wipe" && (s.Outcome == lifecycle.OutcomeDone || s.Outcome == lifecycle.OutcomeFound)
 	})
@@ -195,7 +195,7 @@ func (r *factReader) selectRollbackImage(context.Context) error {
 	if to == nil {
 		return lifecycle.Precondition.Errorf("no backup of the node names an earlier image; rebuild it with the image that you want")
 	}
-	if r.facts.RunningImage == boot.ImagePath(to.MetalServer("")) && !r.facts.HalfBuilt && r.facts.ReplacesRun == "" {
+	if r.facts.RunningImage == boot.ImagePathFromURL(to.MetalServerURL("")) && !r.facts.HalfBuilt && r.facts.ReplacesRun == "" {
 		return lifecycle.Precondition.Errorf("the node runs its earlier image %s:%s already; to install it again, rebuild the node",
 			to.Path, to.Version)
 	}
@@ -203,8 +203,8 @@ func (r *factReader) selectRollbackImage(context.Context) error {
 	return to.Check()
 }
 
-// detectFinishOnly sets Facts.Finishes if the job's earlier attempt has installed the node, so that this plan only needs to finish the rebuild.
-func (r *factReader) detectFinishOnly(ctx context.Context) error {
+// detectAlreadyInstalled sets Facts.Finishes if the job's earlier attempt has installed the node, so that this plan only needs to finish the rebuild.
+func (r *factReader) detectAlreadyInstalled(ctx context.Context) error {
 	f, id, last := r.facts, r.inspected, r.files.Last
 	isInstalled := !f.Unreachable && id.Wiped == "" && id.CloudInit == "finished" && (f.HalfBuilt || f.RollsBack)
 	if f.ReplacesRun == "" || !isInstalled || f.RunningImage != f.nextImage(r.spec.Image) ||
@@ -212,7 +212,7 @@ func (r *factReader) detectFinishOnly(ctx context.Context) error {
 		return nil
 	}
 	if f.Node.Role == lifecycle.Master {
-		if isMember, err := r.newEtcd().IsHealthy(ctx); !isMember {
+		if isMember, err := r.newEtcd().HasHealthyMember(ctx); !isMember {
 			return err
 		}
 	}
@@ -220,8 +220,8 @@ func (r *factReader) detectFinishOnly(ctx context.Context) error {
 	return nil
 }
 
-// skipIfFinishOnly skips a read if the plan only finishes a rebuild, and so erases nothing.
-func (r *factReader) skipIfFinishOnly(read func(context.Context) error) func(context.Context) error {
+// skipIfAlreadyInstalled skips a read if the plan only finishes a rebuild, and so erases nothing.
+func (r *factReader) skipIfAlreadyInstalled(read func(context.Context) error) func(context.Context) error {
 	return func(ctx context.Context) error {
 		if r.facts.Finishes {
 			return nil
@@ -233,39 +233,39 @@ func (r *factReader) skipIfFinishOnly(read func(context.Context) error) func(con
 // planBackup plans a backup that is not followed by a wipe. Such a backup is never refused because the source of the node's files is ambiguous.
 func (r *factReader) planBackup(ctx context.Context) (err error) {
 	if !r.files.OnNode {
-		r.files, err = r.newBackup().CheckSource(ctx, r.files)
+		r.files, err = r.newBackup().DetectSourceAmbiguity(ctx, r.files)
 	}
 	r.setBackupPrefix()
 	switch {
 	case r.files.OnNode:
-		r.updateRecord(r.facts.Backup)
+		r.updateBackupRecord(r.facts.Backup)
 	case r.files.Ambiguity != "":
-		r.updateRecord("")
+		r.updateBackupRecord("")
 	default:
-		r.updateRecord(r.files.Source)
+		r.updateBackupRecord(r.files.Source)
 	}
 	if len(r.spec.Paths) > 0 && r.files.OnNode { // explicit paths replace the earlier ones, so that a path can be dropped
-		r.facts.Record.Paths = r.spec.extraPaths(r.site, r.facts.Node)
+		r.facts.Record.Paths = r.spec.extraBackupPaths(r.site, r.facts.Node)
 	}
 	return err
 }
 
 // planBackupBeforeErasing plans the backup before a wipe, and selects the files for the new system.
 func (r *factReader) planBackupBeforeErasing(ctx context.Context) error {
-	return r.planBackupFor(ctx, r.spec.Backup)
+	return r.planBackupAndRestoreSource(ctx, r.spec.Backup)
 }
 
-func (r *factReader) planBackupFor(ctx context.Context, choice string) error {
+func (r *factReader) planBackupAndRestoreSource(ctx context.Context, choice string) error {
 	f := r.facts
 	if r.setBackupPrefix(); r.files.OnNode && (choice == "" || choice == CurrentFiles || f.Finishes) {
 		f.Source = CurrentFiles
-	} else if err := r.newSourceSelector().selectSource(ctx, choice, !f.Finishes); err != nil {
+	} else if err := r.newBackupSelector().selectRestoreSource(ctx, choice, !f.Finishes); err != nil {
 		return err
 	}
 	if f.Source == CurrentFiles && !f.Finishes {
 		f.Source = f.Backup
 	}
-	r.updateRecord(f.Source)
+	r.updateBackupRecord(f.Source)
 	if f.Finishes {
 		return nil
 	}
@@ -279,21 +279,21 @@ func (r *factReader) planBackupFor(ctx context.Context, choice string) error {
 	return nil
 }
 
-// planBackupBeforeBoot plans a backup if a reboot erases a node that answers, because the node's files may have changed since its wipe. The wipe of a storage node has removed its files, so only new files count there.
-func (r *factReader) planBackupBeforeBoot(ctx context.Context) error {
+// planBackupBeforeErasingBoot plans a backup if a reboot erases a node that answers, because the node's files may have changed since its wipe. The wipe of a storage node has removed its files, so only new files count there.
+func (r *factReader) planBackupBeforeErasingBoot(ctx context.Context) error {
 	f := r.facts
 	if !f.installsSystem(OpReboot) || r.site.Backups == nil {
 		return nil
 	}
-	if err := r.readFiles(ctx); err != nil || f.Boot == "" {
+	if err := r.readBackupState(ctx); err != nil || f.Boot == "" {
 		return err
 	}
 	if f.Node.Role == lifecycle.Storage {
-		if state, err := r.newBackup().CheckSource(ctx, r.files); err != nil || state.Ambiguity == "" {
+		if state, err := r.newBackup().DetectSourceAmbiguity(ctx, r.files); err != nil || state.Ambiguity == "" {
 			return err
 		}
 	}
-	if err := r.readClusterState(ctx); err != nil {
+	if err := r.tryReadKubeAndCPS(ctx); err != nil {
 		return err
 	}
 	if !r.files.OnNode { // if the source is ambiguous, the restore asks for a choice
@@ -301,14 +301,14 @@ func (r *factReader) planBackupBeforeBoot(ctx context.Context) error {
 		f.Source, f.SourceIsChosen = f.Backup, f.Record.Source == ""
 		return err
 	}
-	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.Newest() && r.files.Ambiguity == "" {
-		return r.planBackupFor(ctx, source) // keep the source that the wipe selected
+	if source := r.files.Source; r.inspected.Wiped != "" && source != r.files.NewestBackupPrefix() && r.files.Ambiguity == "" {
+		return r.planBackupAndRestoreSource(ctx, source) // keep the source that the wipe selected
 	}
-	return r.planBackupFor(ctx, "")
+	return r.planBackupAndRestoreSource(ctx, "")
 }
 
-// planRestore selects the backup to restore.
-func (r *factReader) planRestore(ctx context.Context) error {
+// selectBackupToRestore selects the backup to restore.
+func (r *factReader) selectBackupToRestore(ctx context.Context) error {
 	if len(r.files.Backups) == 0 && r.spec.Backup == "" {
 		return lifecycle.NotFound.Errorf("there is no complete backup of %s: make one", r.facts.Node.Name)
 	}
@@ -324,34 +324,34 @@ func (r *factReader) planRestore(ctx context.Context) error {
 	if r.spec.Backup == "" && r.files.Source == NoFiles {
 		r.files.Ambiguity = "the node was rebuilt without a backup"
 	}
-	return r.newSourceSelector().selectSource(ctx, r.spec.Backup, false)
+	return r.newBackupSelector().selectRestoreSource(ctx, r.spec.Backup, false)
 }
 
 func (r *factReader) setBackupPrefix() {
 	f := r.facts
 	f.Backup = backup.Prefix(f.Node.Name, files.NextBackupTime(r.files.Backups, f.Planned), f.Plan)
-	f.Newest, f.LacksFiles = r.files.Newest(), !r.files.OnNode
+	f.Newest, f.LacksFiles = r.files.NewestBackupPrefix(), !r.files.OnNode
 }
 
-// updateRecord sets Facts.Record to the last record, updated with the facts that planning has read.
-func (r *factReader) updateRecord(source string) {
+// updateBackupRecord sets Facts.Record to the last record, updated with the facts that planning has read.
+func (r *factReader) updateBackupRecord(source string) {
 	f, id, record := r.facts, r.inspected, r.files.Last
 	record.Source = source
-	paths := slices.Concat(record.Paths, r.spec.extraPaths(r.site, f.Node))
+	paths := slices.Concat(record.Paths, r.spec.extraBackupPaths(r.site, f.Node))
 	record.Paths = slices.Compact(slices.Sorted(slices.Values(paths)))
 	if id.Boot != "" {
-		record.UUID, record.HostKey, record.Certified = id.UUID, boot.Fingerprint(id.HostKey), id.Certified
+		record.UUID, record.HostKey, record.Certified = id.UUID, boot.SSHKeyFingerprint(id.HostKey), id.Certified
 	}
 	if r.files.OnNode || source == f.Backup {
 		record.Installation = id.Installed
 	}
 	var inBSS *bss.Image
 	if f.Previous != nil {
-		inBSS = parseImage(boot.ImageOf(f.Previous.Params))
+		inBSS = parseImage(boot.ImageFromCmdline(f.Previous.Params))
 	}
-	if runs := parseImage(f.RunningImage); !r.files.IsUnfinished() && runs != nil {
+	if runs := parseImage(f.RunningImage); !r.files.IsRebuildUnfinished() && runs != nil {
 		record.Image = runs
-	} else if record.Image == nil || !r.files.IsUnfinished() && r.spec.Image != nil && id.Wiped == "" {
+	} else if record.Image == nil || !r.files.IsRebuildUnfinished() && r.spec.Image != nil && id.Wiped == "" {
 		record.Image = cmp.Or(inBSS, record.Image) // a boot from disk names no image
 	}
 	if r.hasReadKube {
@@ -366,7 +366,7 @@ func (r *factReader) updateRecord(source string) {
 	f.Record = record
 }
 
-// parseImage parses a path that [boot.ImageOf] returns. The result is nil if the path names no image.
+// parseImage parses a path that [boot.ImageFromCmdline] returns. The result is nil if the path names no image.
 func parseImage(root string) *bss.Image {
 	dir, version := path.Split(strings.TrimSuffix(strings.TrimSuffix(root, "/"), "/rootfs"))
 	if image := (bss.Image{Path: strings.TrimSuffix(dir, "/"), Version: version}); image.Check() == nil {
@@ -375,9 +375,9 @@ func parseImage(root string) *bss.Image {
 	return nil
 }
 
-// addLostKubeState adds the labels and taints of the last record, if a rebuild has removed the Node
+// mergeLostLabelsAndTaints adds the labels and taints of the last record, if a rebuild has removed the Node
 // and has not restored them.
-func (r *factReader) addLostKubeState() {
+func (r *factReader) mergeLostLabelsAndTaints() {
 	now, had := &r.facts.Kube, r.files.Last.Kube
 	r.hasReadKube = true
 	if r.isKubeLost = kubenode.HasLostLabels(*now, had); !r.isKubeLost {
@@ -402,17 +402,17 @@ func mergeMaps(older, newer map[string]string) map[string]string {
 	return all
 }
 
-// readClusterState reads the node's state in Kubernetes and CPS, for the record of a backup. A backup must also work while the cluster is down: the record then keeps the earlier values.
-func (r *factReader) readClusterState(ctx context.Context) error {
+// tryReadKubeAndCPS reads the node's state in Kubernetes and CPS, for the record of a backup. A backup must also work while the cluster is down: the record then keeps the earlier values.
+func (r *factReader) tryReadKubeAndCPS(ctx context.Context) error {
 	if r.site.Kube != nil && r.facts.Node.Role != lifecycle.Storage && callWithTimeout(ctx, r.readKubeNode) == nil {
-		_ = callWithTimeout(ctx, r.readProjections)
+		_ = callWithTimeout(ctx, r.readCPSProjections)
 	}
 	return ctx.Err()
 }
 
-// readStateToRestore reads the labels, taints and projections that an installed node must get back.
-func (r *factReader) readStateToRestore(ctx context.Context) error {
-	if err := cmp.Or(r.readFiles(ctx), r.readKubeNode(ctx)); err != nil {
+// readKubeStateToRestore reads the labels, taints and projections that an installed node must get back.
+func (r *factReader) readKubeStateToRestore(ctx context.Context) error {
+	if err := cmp.Or(r.readBackupState(ctx), r.readKubeNode(ctx)); err != nil {
 		return err
 	}
 	r.facts.Kube.UID = "" // this plan removes no Node
@@ -420,22 +420,22 @@ func (r *factReader) readStateToRestore(ctx context.Context) error {
 	return nil
 }
 
-// checkFilesUnchanged refuses the backup of a plan whose view of the node's files is out of date.
-func (p *planner) checkFilesUnchanged(ctx context.Context) error {
+// checkBackupStateUnchanged refuses the backup of a plan whose view of the node's files is out of date.
+func (p *planner) checkBackupStateUnchanged(ctx context.Context) error {
 	f := p.facts
 	now := factReader{site: p.site, spec: &p.spec, facts: &f}
 	var err error
 	if !f.Unreachable {
-		now.inspected, err = now.newMachine().Identify(ctx)
+		now.inspected, err = now.newMachine().ReadVerifiedIdentity(ctx)
 	}
 	if err == nil {
-		err = now.readFiles(ctx)
+		err = now.readBackupState(ctx)
 	}
 	isChecked := f.LacksFiles && !f.SourceIsChosen
 	if err == nil && isChecked {
-		now.files, err = now.newBackup().CheckSource(ctx, now.files)
+		now.files, err = now.newBackup().DetectSourceAmbiguity(ctx, now.files)
 	}
-	if err == nil && (now.files.Newest() != f.Newest || now.files.OnNode == f.LacksFiles || isChecked && now.files.Ambiguity != "") {
+	if err == nil && (now.files.NewestBackupPrefix() != f.Newest || now.files.OnNode == f.LacksFiles || isChecked && now.files.Ambiguity != "") {
 		err = lifecycle.Precondition.Errorf("the node's files or backups have changed since the plan was made; make a new plan")
 	}
 	return err

@@ -67,7 +67,7 @@ func (p *nodeFixture) withOtherJournal() *nodeFixture {
 	other := *p
 	other.site = p.Site()
 	other.site.Journal = journal.NewMemory()
-	p.WatchStores(other.site.Journal, nil)
+	p.SetStoresForChecks(other.site.Journal, nil)
 	return &other
 }
 
@@ -211,7 +211,7 @@ func TestDeadNodeIsArmedOnlyWhileItIsOff(t *testing.T) {
 		p.mustRunVerbs(ncn.Backup)
 		p.OnCall(func(c fakes.Call) error {
 			if c.By.Step == "arm" && c.Writes {
-				require.False(t, p.machine.Up())
+				require.False(t, p.machine.IsUp())
 			}
 			if c.Op == fakes.Exec && c.Host == p.name && p.machine.Generation() == 1 { // only sshd is dead
 				return lifecycle.Unavailable

@@ -170,7 +170,7 @@ func TestFilesAreRestoredAfterAnErasingReboot(t *testing.T) {
 				host := w.Site().Host("ncn-w001")
 				require.NoError(t, ncn.Backup(t.Context(), host))
 				w.AllowArmed("ncn-w001")
-				require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
+				require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
 				require.NoError(t, ncn.Reboot(t.Context(), drainByHand(t, w, host), ncn.AllowErase()))
 				require.NoError(t, ncn.Backup(t.Context(), host))
 

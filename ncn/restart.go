@@ -14,22 +14,22 @@ import (
 // They depend on the state that readRestartState has found.
 func (p *planner) restartProcedure() procedure {
 	f, op, r := p.facts, p.spec.Op, p.reader
-	proc := procedure{needs: []string{viaExec}, reads: []step.Check{r.checkNotSelf}}
+	proc := procedure{needs: []string{viaExec}, reads: []step.Check{r.checkNotLocalNode}}
 	if op != OpMaintain && (op != OpReboot || !f.NoBMC) {
 		proc.needs = append(proc.needs, viaPower)
 	}
 	if !f.NoBSS {
 		proc.needs = append(proc.needs, viaBSS)
 	}
-	if op.restartsInPlace() || op != OpPowerOn && !f.Off && p.spec.Force == "" {
-		proc.needs = append(proc.needs, p.site.gateTransports(f.Node.Role)...)
+	if op.isRebootOrMaintain() || op != OpPowerOn && !f.Off && p.spec.Force == "" {
+		proc.needs = append(proc.needs, p.site.transportsNeededByGates(f.Node.Role)...)
 	}
 	isTakenOut := op == OpMaintain || op == OpReboot && (f.isInService() || f.NoBMC)
 	if isTakenOut && f.Node.Role != lifecycle.Storage {
 		proc.reads = append(proc.reads, r.readKubeNode)
 	}
 	if op == OpReboot && !f.NoBMC && !f.NoBSS {
-		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipe, r.planBackupBeforeBoot, r.planHostKey)
+		proc.reads = append(proc.reads, r.readBootParams, r.checkMayBootArmed, r.checkImageFitsWipedStorage, r.planBackupBeforeErasingBoot, r.planHostKeyChange)
 	}
 	switch {
 	case op == OpMaintain:
@@ -50,7 +50,7 @@ func (p *planner) restartProcedure() procedure {
 
 // restartRunbooks lists the steps of reboots, maintenance and power operations.
 type restartRunbooks struct {
-	node    node
+	node    nodeComponents
 	role    lifecycle.Role
 	state   restartState
 	force   string     // the reason for skipping the gate, or ""
@@ -66,29 +66,29 @@ type restartRunbooks struct {
 
 func (p *planner) newRestartRunbooks() restartRunbooks {
 	f := p.facts
-	s := restartRunbooks{node: p.newNode(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
+	s := restartRunbooks{node: p.newNodeComponents(), role: f.Node.Role, state: f.restartState, force: p.spec.Force}
 	if s.role == lifecycle.Storage {
 		s.storage, s.runsWipedSystem = p.newStorageRunbooks(), f.AwaitsInstall && f.Boot != ""
-		s.mayResetOverlays = f.AwaitsInstall || f.Previous != nil && boot.HasOverlayReset(f.Previous.Params)
+		s.mayResetOverlays = f.AwaitsInstall || f.Previous != nil && boot.HasOverlayResetParam(f.Previous.Params)
 	}
 	installs := f.installsSystem(p.spec.Op)
 	s.followsFailure = f.ReplacesRun != "" && !installs
-	switch wasArmed := f.Previous != nil && bss.IsArmed(bss.Entry{Params: f.Previous.Params}); {
+	switch wasArmed := f.Previous != nil && bss.IsDiskWipeArmed(bss.Entry{Params: f.Previous.Params}); {
 	case installs && s.role == lifecycle.Storage:
 		s.mayBoot = s.storage.checkInstallKeepsOSDs
 	case installs && s.role == lifecycle.Master:
 		s.mayBoot = p.newMasterRunbooks().first.CheckNotFirstMaster
 	case !installs || !wasArmed: // else a worker is meant to erase itself
-		s.mayBoot = s.node.params.CheckKeepsSystem
+		s.mayBoot = s.node.params.CheckBootKeepsSystem
 	}
 	return s
 }
 
 func (s restartRunbooks) planMaintain() (r runbook) {
 	outage := s.outageGate()
-	r.checkAtPlanning(s.mayBoot)
-	s.addOutOfServiceSteps(&r, s.node.returnGate.CanBoot)
-	r.addSteps(outage.IsBackStep())
+	r.addPlanningChecks(s.mayBoot)
+	s.addLockAndDrainSteps(&r, s.node.returnGate.CanBoot)
+	r.addSteps(outage.WaitBackInServiceStep())
 	s.addFinalUncordonAndUnlock(&r)
 	return r
 }
@@ -98,18 +98,18 @@ func (s restartRunbooks) planRebootInService() (r runbook) {
 	n, outage := s.node, s.outageGate()
 	canReturn := n.returnGate.CanBoot
 	if !s.state.NoBMC {
-		canReturn = step.All(n.bmc.CheckPermitted, n.returnGate.CanBoot)
+		canReturn = step.ChainChecks(n.bmc.CheckNotLocked, n.returnGate.CanBoot)
 	}
-	mayTurnOff := step.All(s.mayBoot, s.checkNoDiskAdded, s.checkCordoned, outage.Recheck)
-	r.checkAtPlanning(s.mayBoot)
+	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkNoDiskAdded, s.checkCordoned, outage.RecheckMayGoDown)
+	r.addPlanningChecks(s.mayBoot)
 	if n.services.UsesCFS {
-		r.checkAtPlanning(n.services.CheckConfigurable)
+		r.addPlanningChecks(n.services.CheckCFSNotFailed)
 	}
 	if s.state.isInService() {
-		r.checkAtPlanning(outage.CheckHealthCommand)
+		r.addPlanningChecks(outage.CheckHealthCommandExists)
 	}
 
-	s.addOutOfServiceSteps(&r, canReturn)
+	s.addLockAndDrainSteps(&r, canReturn)
 	switch {
 	case s.state.NoBMC:
 		r.addSteps(n.restart.RebootCommandSteps(mayTurnOff)...)
@@ -118,21 +118,21 @@ func (s restartRunbooks) planRebootInService() (r runbook) {
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 	case s.state.FromDisk: // BSS may name the kernel of another image than the installed one
 		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
-		r.addSteps(n.restart.DiskPowerOnStep(s.mayBoot))
+		r.addSteps(n.restart.PowerOnFromDiskStep(s.mayBoot))
 	default:
-		r.addSteps(n.bmc.NetworkBootStep(canReturn))
+		r.addSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
 		r.addSteps(n.restart.ShutdownStep(canReturn, mayTurnOff))
-		r.addSteps(n.restart.PowerOnAfterShutdownStep(s.mayBoot))
-		r.addSteps(n.restart.BootScriptStep())
+		r.addSteps(n.restart.SetPXEAndPowerOnStep(s.mayBoot))
+		r.addSteps(n.restart.WaitBootScriptFetchStep())
 	}
-	r.addSteps(n.restart.WaitSteps()...)
+	r.addSteps(n.restart.WaitForBootSteps()...)
 	if n.services.UsesCFS {
-		r.addSteps(n.services.ConfiguredStep())
+		r.addSteps(n.services.WaitCFSConfiguredStep())
 	}
-	r.addSteps(outage.IsBackStep())
+	r.addSteps(outage.WaitBackInServiceStep())
 
 	if !s.state.NoBMC {
-		r.addFinally(n.restart.FinalPowerOnStep(n.params.CheckKeepsSystem))
+		r.addFinally(n.restart.PowerOnIfLeftOffStep(n.params.CheckBootKeepsSystem))
 	}
 	s.addFinalUncordonAndUnlock(&r)
 	return r
@@ -141,19 +141,19 @@ func (s restartRunbooks) planRebootInService() (r runbook) {
 // planRebootOutOfService boots a node that is wiped, off or armed. That boot may install a new system.
 func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	n, isRunning := s.node, !s.state.Off && !s.state.Wiped
-	canReturn := step.All(n.bmc.CheckPermitted, n.returnGate.CanBoot)
-	mayTurnOff := step.All(s.mayBoot, s.checkWasOn, s.checkNoDiskAdded, n.outage.Recheck)
+	canReturn := step.ChainChecks(n.bmc.CheckNotLocked, n.returnGate.CanBoot)
+	mayTurnOff := step.ChainChecks(s.mayBoot, s.checkWasOnAtPlanning, s.checkNoDiskAdded, n.outage.RecheckMayGoDown)
 	if isRunning {
-		r.checkAtPlanning(s.mayBoot, n.outage.PrecheckShutdown, canReturn)
-		s.addGateSteps(&r)
+		r.addPlanningChecks(s.mayBoot, n.outage.PrecheckShutdown, canReturn)
+		s.addSafetyGateAndLock(&r)
 	} else {
-		r.checkAtPlanning(s.mayBoot, n.outage.CheckNotInUse, canReturn)
+		r.addPlanningChecks(s.mayBoot, n.outage.CheckNotLockedByOtherRun, canReturn)
 	}
 	if s.state.NoBSS { // the node is off
 		r.addSteps(s.powerOffStep(mayTurnOff))
 		r.addSteps(n.restart.PowerOnStep(s.mayBoot))
-		r.addSteps(n.restart.WaitSteps()...)
-		s.addReturnSteps(&r)
+		r.addSteps(n.restart.WaitForBootSteps()...)
+		s.addFailedRebootRecoverySteps(&r)
 		return r
 	}
 
@@ -162,25 +162,25 @@ func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	}
 	if n.state.Backup != "" {
 		r.addSteps(n.backupBeforeErasing)
-		mayTurnOff = step.All(mayTurnOff, step.EndDryRun, n.files.CheckSaved)
+		mayTurnOff = step.ChainChecks(mayTurnOff, step.SkipRestInDryRun, n.files.CheckReadableAndCurrent)
 	}
-	r.addSteps(n.bmc.NetworkBootStep(canReturn))
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(canReturn))
 	r.addSteps(s.powerOffStep(canReturn, mayTurnOff))
-	r.addSteps(n.restart.NetworkPowerOnStep(s.mayBoot))
-	r.addSteps(n.restart.BootScriptStep())
-	r.addSteps(n.restart.WaitSteps()...)
+	r.addSteps(n.restart.PowerOnForNetbootStep(s.mayBoot))
+	r.addSteps(n.restart.WaitBootScriptFetchStep())
+	r.addSteps(n.restart.WaitForBootSteps()...)
 	if s.role == lifecycle.Master {
-		r.addSteps(n.outage.EtcdMemberStep())
+		r.addSteps(n.outage.WaitEtcdMemberHealthyStep())
 	}
 
-	s.addReturnSteps(&r)
+	s.addFailedRebootRecoverySteps(&r)
 
 	if s.state.Armed {
-		r.addFinally(skipUnlessTurnedOn(n.params.DisarmStep("final-disarm")))
+		r.addFinally(skipUnlessTurnedOn(n.params.DisarmDiskWipeStep("final-disarm")))
 	}
-	r.addFinally(n.restart.FinalHostKeySteps()...)
+	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	if s.mayResetOverlays {
-		r.addFinally(skipUnlessTurnedOn(n.params.KeepOverlayStep("final-overlay-keep")))
+		r.addFinally(skipUnlessTurnedOn(n.params.ClearOverlayResetStep("final-overlay-keep")))
 	}
 	if isRunning {
 		s.addFinalUnlock(&r)
@@ -188,19 +188,19 @@ func (s restartRunbooks) planRebootOutOfService() (r runbook) {
 	return r
 }
 
-// addReturnSteps finishes the work of a failed reboot, which has drained the node and left it off.
-func (s restartRunbooks) addReturnSteps(r *runbook) {
+// addFailedRebootRecoverySteps finishes the work of a failed reboot, which has drained the node and left it off.
+func (s restartRunbooks) addFailedRebootRecoverySteps(r *runbook) {
 	if !s.followsFailure {
 		return
 	}
-	r.addSteps(s.node.outage.IsBackStep())
+	r.addSteps(s.node.outage.WaitBackInServiceStep())
 	if s.role != lifecycle.Storage {
-		r.addSteps(s.node.kube.UncordonLeftoverStep())
+		r.addSteps(s.node.kube.UndoLeftoverCordonStep())
 	}
 }
 
 func (s restartRunbooks) planPowerOn() (r runbook) {
-	r.checkAtPlanning(s.mayBoot, s.node.bmc.CheckPermitted)
+	r.addPlanningChecks(s.mayBoot, s.node.bmc.CheckNotLocked)
 	r.addSteps(s.node.restart.PowerOnStep(s.mayBoot))
 	return r
 }
@@ -208,13 +208,13 @@ func (s restartRunbooks) planPowerOn() (r runbook) {
 func (s restartRunbooks) planPowerOff() (r runbook) {
 	n := s.node
 	if s.force != "" || s.state.Off {
-		r.checkAtPlanning(n.bmc.CheckPermitted)
-		r.addSteps(s.powerOffStep(n.bmc.CheckPermitted, s.checkWasOn))
+		r.addPlanningChecks(n.bmc.CheckNotLocked)
+		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, s.checkWasOnAtPlanning))
 		return r
 	}
-	r.checkAtPlanning(n.outage.MayGoDown, n.bmc.CheckPermitted) // refuse temporary blockers too: the operator expects an immediate answer
-	s.addGateSteps(&r)
-	r.addSteps(s.powerOffStep(n.bmc.CheckPermitted, n.outage.Recheck))
+	r.addPlanningChecks(n.outage.MayGoDown, n.bmc.CheckNotLocked) // refuse temporary blockers too: the operator expects an immediate answer
+	s.addSafetyGateAndLock(&r)
+	r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, n.outage.RecheckMayGoDown))
 	s.addFinalUnlock(&r)
 	return r
 }
@@ -222,23 +222,23 @@ func (s restartRunbooks) planPowerOff() (r runbook) {
 func (s restartRunbooks) planPowerCycle() (r runbook) {
 	n, isGated := s.node, s.force == "" && !s.state.Off
 	if isGated {
-		r.checkAtPlanning(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckPermitted, n.returnGate.CanBoot)
-		s.addGateSteps(&r)
-		r.addSteps(s.powerOffStep(n.bmc.CheckPermitted, n.returnGate.CanBoot, s.mayBoot, n.outage.Recheck))
+		r.addPlanningChecks(s.mayBoot, n.outage.MayGoDown, n.bmc.CheckNotLocked, n.returnGate.CanBoot)
+		s.addSafetyGateAndLock(&r)
+		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, n.returnGate.CanBoot, s.mayBoot, n.outage.RecheckMayGoDown))
 	} else {
-		r.checkAtPlanning(s.mayBoot, n.bmc.CheckPermitted)
-		r.addSteps(s.powerOffStep(n.bmc.CheckPermitted, s.mayBoot, s.checkWasOn))
+		r.addPlanningChecks(s.mayBoot, n.bmc.CheckNotLocked)
+		r.addSteps(s.powerOffStep(n.bmc.CheckNotLocked, s.mayBoot, s.checkWasOnAtPlanning))
 	}
 	r.addSteps(n.restart.PowerOnStep(s.mayBoot))
 
-	r.addFinally(n.restart.FinalPowerOnStep(n.params.CheckKeepsSystem))
+	r.addFinally(n.restart.PowerOnIfLeftOffStep(n.params.CheckBootKeepsSystem))
 	if isGated {
 		s.addFinalUnlock(&r)
 	}
 	return r
 }
 
-// outageGate returns the gates for addOutOfServiceSteps. A storage node has no pods to drain.
+// outageGate returns the gates for addLockAndDrainSteps. A storage node has no pods to drain.
 func (s restartRunbooks) outageGate() gate.Outage {
 	if s.role == lifecycle.Storage {
 		return s.node.outage
@@ -246,45 +246,45 @@ func (s restartRunbooks) outageGate() gate.Outage {
 	return s.node.drain.Outage
 }
 
-// addOutOfServiceSteps adds the steps that take the node out of service.
-func (s restartRunbooks) addOutOfServiceSteps(r *runbook, canReturn step.Check) {
+// addLockAndDrainSteps adds the steps that take the node out of service.
+func (s restartRunbooks) addLockAndDrainSteps(r *runbook, canReturn step.Check) {
 	n, outage := s.node, s.outageGate()
-	r.addSteps(outage.CanSpareStep())
+	r.addSteps(outage.WaitCanSpareStep())
 	if s.role != lifecycle.Worker {
-		r.addSteps(outage.LockStep())
+		r.addSteps(outage.AcquireRoleLockStep())
 	}
 	if s.role != lifecycle.Storage {
-		drain := n.drain.Step()
+		drain := n.drain.CordonAndEvictStep()
 		drain.Temporary = true
 		if n.kube.CordonedByRun != "" {
 			drain.Done = nil // the Finally steps, which undo the cordon, run only after a step with an effect
 		}
-		r.checkAtPlanning(outage.PrecheckEviction)
+		r.addPlanningChecks(outage.PrecheckEviction)
 		r.addSteps(drain)
 	}
-	r.checkAtPlanning(outage.PrecheckShutdown, canReturn)
-	r.addSteps(outage.MayGoDownStep(canReturn, n.params.CheckKeepsSystem))
+	r.addPlanningChecks(outage.PrecheckShutdown, canReturn)
+	r.addSteps(outage.WaitMayGoDownStep(canReturn, n.params.CheckBootKeepsSystem))
 }
 
-// addFinalUncordonAndUnlock adds the Finally steps that undo addOutOfServiceSteps.
+// addFinalUncordonAndUnlock adds the Finally steps that undo addLockAndDrainSteps.
 func (s restartRunbooks) addFinalUncordonAndUnlock(r *runbook) {
 	if s.role != lifecycle.Storage {
-		r.addFinally(s.outageGate().UncordonStep(s.node.kube.CordonedByRun))
+		r.addFinally(s.outageGate().UncordonIfBackStep(s.node.kube.CordonedByRun))
 	}
 	s.addFinalUnlock(r)
 }
 
-// addGateSteps adds the wait until the node may go down, without a drain.
-func (s restartRunbooks) addGateSteps(r *runbook) {
-	r.addSteps(s.node.outage.MayGoDownStep())
+// addSafetyGateAndLock adds the wait until the node may go down, without a drain.
+func (s restartRunbooks) addSafetyGateAndLock(r *runbook) {
+	r.addSteps(s.node.outage.WaitMayGoDownStep())
 	if s.role != lifecycle.Worker {
-		r.addSteps(s.node.outage.LockStep())
+		r.addSteps(s.node.outage.AcquireRoleLockStep())
 	}
 }
 
 func (s restartRunbooks) addFinalUnlock(r *runbook) {
 	if s.role != lifecycle.Worker {
-		r.addFinally(s.node.outage.UnlockStep())
+		r.addFinally(s.node.outage.ReleaseRoleLockStep())
 	}
 }
 
@@ -300,8 +300,8 @@ func (s restartRunbooks) powerOffStep(before ...step.Check) lifecycle.Step {
 	return off
 }
 
-// checkWasOn refuses to turn off a node that was off at planning and has been turned on since, because such a plan has no gate.
-func (s restartRunbooks) checkWasOn(context.Context) error {
+// checkWasOnAtPlanning refuses to turn off a node that was off at planning and has been turned on since, because such a plan has no gate.
+func (s restartRunbooks) checkWasOnAtPlanning(context.Context) error {
 	if s.state.Off {
 		return lifecycle.Precondition.Errorf("the node was off at planning, and is on now; make a new plan")
 	}
@@ -312,7 +312,7 @@ func (s restartRunbooks) checkNoDiskAdded(ctx context.Context) error {
 	if !s.runsWipedSystem {
 		return nil
 	}
-	return s.node.disks.CheckNoneAdded(ctx)
+	return s.node.disks.CheckNoDiskAdded(ctx)
 }
 
 func (s restartRunbooks) checkCordoned(ctx context.Context) error {

@@ -77,7 +77,7 @@ func TestIgnoredRebootCommandIsNoSuccess(t *testing.T) {
 		run := stopVerbAfter(t, "safe-to-stop", ncn.Reboot, s.Host(node))
 		w.Machine(node).Reboot()
 		time.Sleep(time.Hour)
-		w.Advance()
+		w.RunDueTimers()
 		w.Machine(node).IgnoreShutdown()
 		require.ErrorIs(t, s.Resume(t.Context(), run), lifecycle.Timeout)
 	}, aWorker)
@@ -179,7 +179,7 @@ func TestRebootDoesNotResetTheOverlay(t *testing.T) {
 // Kubespray runs etcd as a systemd unit, so Kubernetes shows no fault.
 func TestPlainSiteSeesAStoppedEtcd(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, _ *ncn.Site, node string) {
-		w.Machine(node).SetService("etcd.service", false)
+		w.Machine(node).SetServiceEnabled("etcd.service", false)
 		s := plainSite(w)
 		require.ErrorIs(t, ncn.IsBack(t.Context(), s.Host(node)), lifecycle.Precondition)
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(neighbourOf(node))), lifecycle.Precondition)
@@ -188,7 +188,7 @@ func TestPlainSiteSeesAStoppedEtcd(t *testing.T) {
 
 func TestRebootRefusesAFailedConfiguration(t *testing.T) {
 	forEachNode(t, func(t *testing.T, w *fakes.Cluster, s *ncn.Site, node string) {
-		w.SetComponent(w.Machine(node).XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x"})
+		w.SetCFSComponent(w.Machine(node).XName(), services.Component{Status: services.FailedConfig, Enabled: true, Desired: "x"})
 		require.ErrorIs(t, ncn.Reboot(t.Context(), s.Host(node)), lifecycle.Precondition)
 		require.Empty(t, w.Calls())
 	}, aMaster)
@@ -201,7 +201,7 @@ type nodeHostedBSS struct {
 }
 
 func (b nodeHostedBSS) Get(ctx context.Context, host string) (bss.Entry, error) {
-	if !b.m.Up() {
+	if !b.m.IsUp() {
 		return bss.Entry{}, lifecycle.Unavailable
 	}
 	return b.API.Get(ctx, host)
@@ -212,7 +212,7 @@ func TestRebootTurnsTheNodeOnWithoutBSS(t *testing.T) {
 		s.BSS = nodeHostedBSS{s.BSS, w.Machine(node)}
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(ncn.Reboot(t.Context(), s.Host(node))))
 		time.Sleep(time.Hour)
-		require.True(t, w.Machine(node).Up())
+		require.True(t, w.Machine(node).IsUp())
 	}, aWorker)
 }
 
@@ -259,7 +259,7 @@ func TestRebootThatEndsDuringTheShutdownTurnsTheNodeOn(t *testing.T) {
 				_ = s.Resume(t.Context(), p.ID)
 			}
 			time.Sleep(time.Hour)
-			require.True(t, w.Machine(node).Up())
+			require.True(t, w.Machine(node).IsUp())
 		}, aWorker, aMaster, aStorage)
 	}
 }

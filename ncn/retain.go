@@ -21,7 +21,7 @@ func (s *Site) removeOldBackups(ctx context.Context, f Facts) error {
 	})
 	latest, err := backup.Latest(ctx, s.Backups, node.Name)
 	if err == nil && latest.Prefix == f.Backup { // a newer record may name an older backup
-		_, err = backup.Retain(ctx, s.Backups, node.Name, keep, append(s.BackupOptionsOf(node), backup.AsOf(latest.Time))...)
+		_, err = backup.ApplyRetentionPolicy(ctx, s.Backups, node.Name, keep, append(s.BackupOptionsOf(node), backup.AsOf(latest.Time))...)
 	}
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return lifecycle.KindOf(err).Errorf("the new backup is good, but older ones could not be removed: %w", err)

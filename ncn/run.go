@@ -12,7 +12,7 @@ import (
 // as Conflict while an open job claims the node, unless it disarms, uncordons or only reads.
 func (s *Site) Run(ctx context.Context, p *lifecycle.Plan, opts ...lifecycle.Option) error {
 	opts = append(s.runOptions(), opts...)
-	if p != nil && opOfKind(p.Kind).isRepair() {
+	if p != nil && opOfKind(p.Kind).isDisarmOrUncordon() {
 		return lifecycle.Run(ctx, p, opts...)
 	}
 	return job.RunPlan(ctx, p, opts...)
@@ -51,10 +51,10 @@ func (h Host) planOp(ctx context.Context, op Op, o options) (*lifecycle.Plan, er
 		return nil, lifecycle.Invalid.Errorf("an upgrade has several plans; use Site.Plan")
 	}
 	o.spec.Op, o.spec.Hosts = op, []string{h.Name}
-	if err := cmp.Or(h.checkSite(), o.spec.Check(), o.hooks.checkUsable(op)); err != nil {
+	if err := cmp.Or(h.checkSiteHasInventory(), o.spec.Check(), o.hooks.checkApplicableToOp(op)); err != nil {
 		return nil, err
 	}
-	return newPlanner(h.site, o.spec, o.hooks).buildPlan(ctx, h.Name, h.site.newID())
+	return newPlanner(h.site, o.spec, o.hooks).buildPlan(ctx, h.Name, h.site.newRunID())
 }
 
 // runOp plans an operation, and runs the plan. verb is the name of the calling function, for errors.

@@ -18,21 +18,21 @@ type serviceWatch struct {
 	facts Facts
 }
 
-// addOutageRecovery makes the steps wait for a service that is down, once the node is erased. A run that ended at that point would leave the node without a system.
-func (w serviceWatch) addOutageRecovery(r runbook) {
+// makeStepsAwaitServices makes the steps wait for a service that is down, once the node is erased. A run that ended at that point would leave the node without a system.
+func (w serviceWatch) makeStepsAwaitServices(r runbook) {
 	for _, steps := range [][]lifecycle.Step{r.steps, r.finally} {
 		for i := range steps {
-			steps[i].Recover = w.newRecovery()
+			steps[i].Recover = w.newStepRecoverFunc()
 		}
 	}
 }
 
-// newRecovery returns the Recover function of one step. A short outage can end before the probes see it, so a step that got no answer is retried once even if all services answer.
-func (w serviceWatch) newRecovery() func(context.Context, error) (bool, error) {
+// newStepRecoverFunc returns the Recover function of one step. A short outage can end before the probes see it, so a step that got no answer is retried once even if all services answer.
+func (w serviceWatch) newStepRecoverFunc() func(context.Context, error) (bool, error) {
 	var wasRepeated atomic.Bool
 	return func(ctx context.Context, cause error) (bool, error) {
 		switch {
-		case !w.isErased(ctx):
+		case !w.mayHaveErasedNode(ctx):
 			return false, nil
 		case w.probeServices(ctx) != nil:
 			return w.awaitServices(ctx)
@@ -41,7 +41,7 @@ func (w serviceWatch) newRecovery() func(context.Context, error) (bool, error) {
 	}
 }
 
-func (w serviceWatch) isErased(ctx context.Context) bool {
+func (w serviceWatch) mayHaveErasedNode(ctx context.Context) bool {
 	return w.facts.Finishes || step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "arm") || step.WasAttempted(ctx, "overlay-reset")
 }
 
@@ -70,9 +70,9 @@ func (w serviceWatch) probeServices(ctx context.Context) error {
 		{"the inventory", true, func(ctx context.Context) (any, error) { return s.Inventory.Node(ctx, node.Name) }},
 		{"Kubernetes", s.Kube != nil, func(ctx context.Context) (any, error) { return s.Kube.Node(ctx, node.Name) }},
 		{"etcd", node.Role == lifecycle.Master && s.Etcd != nil, func(ctx context.Context) (any, error) { return s.Etcd.Members(ctx) }},
-		{"CFS", w.facts.usesTransport(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
-		{"CPS", w.facts.usesTransport(viaCPS), func(ctx context.Context) (any, error) { return s.CPS.Projectors(ctx) }},
-		{"HSM", hasBMC, func(ctx context.Context) (any, error) { return nil, bmc.CheckPermitted(ctx) }},
+		{"CFS", w.facts.usesOptionalTransport(viaCFS), func(ctx context.Context) (any, error) { return s.CFS.Component(ctx, node.XName) }},
+		{"CPS", w.facts.usesOptionalTransport(viaCPS), func(ctx context.Context) (any, error) { return s.CPS.Projectors(ctx) }},
+		{"HSM", hasBMC, func(ctx context.Context) (any, error) { return nil, bmc.CheckNotLocked(ctx) }},
 		{"the source of the BMC's password", hasBMC && s.Credentials != nil, func(ctx context.Context) (any, error) {
 			return s.Credentials.Credential(ctx, "bmc/"+bmc.Address().String())
 		}},

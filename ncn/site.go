@@ -44,7 +44,7 @@ type Site struct {
 	BackupOptions []backup.Option
 
 	// Retention selects the backups of a node that stay after a step has made and verified a new one: see
-	// [backup.Retain]. The new backup always stays. Nothing is removed unless the new backup has the
+	// [backup.ApplyRetentionPolicy]. The new backup always stays. Nothing is removed unless the new backup has the
 	// node's files: not while a node was installed and never restored. A failed removal fails the step.
 	// Snapshots of etcd are never removed. Default: all backups stay.
 	Retention *backup.RetentionPolicy
@@ -105,10 +105,10 @@ type Images interface {
 }
 
 // BackupOptionsOf returns the options with which this package makes, verifies and restores the backups of a node: those of its
-// role, and [Site.BackupOptions]. Use them for [backup.Verify], [backup.Extract] and [backup.Retain] too. If the inventory no
+// role, and [Site.BackupOptions]. Use them for [backup.Verify], [backup.Extract] and [backup.ApplyRetentionPolicy] too. If the inventory no
 // longer has the node, set the known fields: without a role, archives of every role are accepted.
 func (s *Site) BackupOptionsOf(node lifecycle.Node) []backup.Option {
-	return slices.Concat(files.OptionsOf(node), s.BackupOptions)
+	return slices.Concat(files.BackupOptionsForRole(node), s.BackupOptions)
 }
 
 // Scripts returns all programs that this package runs on nodes, by the names of their commands, for audits, and for servers that
@@ -154,8 +154,8 @@ func (s *Site) Hosts(ctx context.Context, names ...string) ([]Host, error) {
 	return hosts, wrapRefusal(err, "ncn.Hosts", "")
 }
 
-// checkHostNames refuses an empty selection (I10).
-func checkHostNames(names []string) error {
+// checkHostsNonEmptyUnique refuses an empty selection (I10).
+func checkHostsNonEmptyUnique(names []string) error {
 	if len(names) == 0 {
 		return lifecycle.Invalid.Errorf("no host is named; name each host: an empty list never means all")
 	}
@@ -170,7 +170,7 @@ func checkHostNames(names []string) error {
 }
 
 func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node, error) {
-	if err := cmp.Or(s.requireTransports(viaInventory), checkHostNames(names)); err != nil {
+	if err := cmp.Or(s.requireTransports(viaInventory), checkHostsNonEmptyUnique(names)); err != nil {
 		return nil, err
 	}
 	var nodes []lifecycle.Node
@@ -188,7 +188,7 @@ func (s *Site) findNodes(ctx context.Context, names []string) ([]lifecycle.Node,
 	return nodes, nil
 }
 
-func (h Host) checkSite() error {
+func (h Host) checkSiteHasInventory() error {
 	if h.site == nil {
 		return lifecycle.Invalid.Errorf("the host belongs to no site; take it from Site.Host")
 	}
@@ -261,7 +261,7 @@ func (s *Site) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, inKube := kube.Outages(known), make(map[string]bool, len(known))
+	out, inKube := kube.CordonedOrUnreadyNodes(known), make(map[string]bool, len(known))
 	for _, k := range known {
 		inKube[k.Name] = true
 	}
@@ -279,10 +279,10 @@ func (s *Site) UnavailableNodesFor(ctx context.Context, op Op) ([]lifecycle.Outa
 	out, err := s.UnavailableNodes(ctx)
 	for i, o := range out {
 		ended := opOfKind(s.kindOfEndedRun(ctx, o.By))
-		if ended != "" && s.hasUnknownOutcome(ctx, o.By) { // its action may still be running
+		if ended != "" && s.isRestartOutcomeUnknown(ctx, o.By) { // its action may still be running
 			continue
 		}
-		if ended.restartsInPlace() && op.returnsNodeToService() || ended == OpRebuild && op.Rebuilds() {
+		if ended.isRebootOrMaintain() && op.takesOutAndReturnsNode() || ended == OpRebuild && op.Rebuilds() {
 			out[i].By, out[i].Reason = "", fmt.Sprintf("%s by run %s, which has ended", o.Reason, o.By)
 		}
 	}
@@ -300,7 +300,7 @@ func (s *Site) currentTime() time.Time {
 	return time.Now().UTC()
 }
 
-func (s *Site) newID() string {
+func (s *Site) newRunID() string {
 	if s.NewID != nil {
 		return s.NewID()
 	}
@@ -310,16 +310,16 @@ func (s *Site) newID() string {
 // newFencedSite returns a copy of the site whose transports check the run's lease before each write (I6). A field that holds a nil pointer becomes nil.
 func newFencedSite(s *Site) *Site {
 	f := *s
-	f.Exec, f.CFS, f.IMS = wrapTransport(f.Exec, nil), wrapTransport(f.CFS, nil), wrapTransport(f.IMS, nil)
-	f.Checks, f.Credentials = wrapTransport(f.Checks, nil), wrapTransport(f.Credentials, nil)
-	f.BSS, f.Power, f.Backups = wrapTransport(f.BSS, fence.BSS), wrapTransport(f.Power, fence.Power), wrapTransport(f.Backups, fence.Store)
-	f.Kube, f.Etcd, f.CPS = wrapTransport(f.Kube, fence.Kube), wrapTransport(f.Etcd, fence.Etcd), wrapTransport(f.CPS, fence.CPS)
+	f.Exec, f.CFS, f.IMS = wrapTransportIfSet(f.Exec, nil), wrapTransportIfSet(f.CFS, nil), wrapTransportIfSet(f.IMS, nil)
+	f.Checks, f.Credentials = wrapTransportIfSet(f.Checks, nil), wrapTransportIfSet(f.Credentials, nil)
+	f.BSS, f.Power, f.Backups = wrapTransportIfSet(f.BSS, fence.BSSWithLeaseCheck), wrapTransportIfSet(f.Power, fence.PowerWithLeaseCheck), wrapTransportIfSet(f.Backups, fence.StoreWithLeaseCheck)
+	f.Kube, f.Etcd, f.CPS = wrapTransportIfSet(f.Kube, fence.KubeWithLeaseCheck), wrapTransportIfSet(f.Etcd, fence.EtcdWithLeaseCheck), wrapTransportIfSet(f.CPS, fence.CPSWithLeaseCheck)
 	f.SettleTime = max(f.SettleTime, 0)
 	return &f
 }
 
-// wrapTransport returns nil for a missing transport. Otherwise it applies wrapper, which may be nil.
-func wrapTransport[T any](transport T, wrapper func(T) T) (wrapped T) {
+// wrapTransportIfSet returns nil for a missing transport. Otherwise it applies wrapper, which may be nil.
+func wrapTransportIfSet[T any](transport T, wrapper func(T) T) (wrapped T) {
 	switch {
 	case isNil(transport):
 		return wrapped

@@ -85,16 +85,16 @@ func (s Spec) Check() error {
 	value := reflect.ValueOf(s)
 	for i := range value.NumField() {
 		name, _, _ := strings.Cut(value.Type().Field(i).Tag.Get("json"), ",")
-		if isSet(value.Field(i)) && !s.Op.UsesField(name) {
+		if isFieldSet(value.Field(i)) && !s.Op.UsesField(name) {
 			return lifecycle.Invalid.Errorf("the operation %s does not use %s; leave it out", s.Op, name)
 		}
 	}
-	return cmp.Or(checkHostNames(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.validate(), s.Waive.validate(),
+	return cmp.Or(checkHostsNonEmptyUnique(s.Hosts), s.checkValues(), s.checkImages(), s.Validate.validate(), s.Waive.validate(),
 		s.checkPolicy())
 }
 
-// isSet treats empty lists and maps as missing, as JSON does.
-func isSet(field reflect.Value) bool {
+// isFieldSet treats empty lists and maps as missing, as JSON does.
+func isFieldSet(field reflect.Value) bool {
 	if kind := field.Kind(); kind == reflect.Slice || kind == reflect.Map {
 		return field.Len() > 0
 	}
@@ -129,14 +129,14 @@ func (s Spec) checkValues() error {
 	}
 	var global bss.Entry
 	for _, key := range slices.Sorted(maps.Keys(s.GlobalData)) {
-		if err := bss.SetMeta(&global, key, s.GlobalData[key]); err != nil {
+		if err := bss.SetMetaData(&global, key, s.GlobalData[key]); err != nil {
 			return lifecycle.Invalid.Errorf("globalData: %s", err.Error())
 		}
 	}
-	return checkPaths(s.Paths)
+	return checkBackupPaths(s.Paths)
 }
 
-func checkPaths(paths []string) error {
+func checkBackupPaths(paths []string) error {
 	for _, p := range paths {
 		if clean := path.Join(".", strings.TrimLeft(p, "/")); clean == "." || !fs.ValidPath(clean) {
 			return lifecycle.Invalid.Errorf("invalid backup path %q; name a file or directory beneath /", clean)
@@ -166,8 +166,8 @@ func (s Spec) checkPolicy() error {
 	return p.Check()
 }
 
-// checkNode refuses a node whose role does not fit the spec.
-func (s Spec) checkNode(node lifecycle.Node) error {
+// checkNodeRole refuses a node whose role does not fit the spec.
+func (s Spec) checkNodeRole(node lifecycle.Node) error {
 	switch {
 	case s.Role != "" && s.Role != AnyRole && Role(node.Role) != s.Role:
 		return lifecycle.Precondition.Errorf(
@@ -198,8 +198,8 @@ func (s Spec) ConfigurationFor(role lifecycle.Role) string {
 	return s.Configuration
 }
 
-// forNode returns the spec of one node's run.
-func (s Spec) forNode(node lifecycle.Node) Spec {
+// narrowToNode returns the spec of one node's run.
+func (s Spec) narrowToNode(node lifecycle.Node) Spec {
 	s.Hosts, s.Role, s.Policy = []string{node.Name}, Role(node.Role), rollout.Policy{}
 	if len(s.ExpectedDisks) > 0 {
 		s.ExpectedDisks = map[string][]string{node.Name: s.ExpectedDisks[node.Name]}
@@ -220,7 +220,7 @@ func (s Spec) checkExpectedDisks(f Facts) error {
 	if f.ReplacesRun != "" && (len(expected) == 0 || f.Unreachable || f.Finishes) {
 		return nil // the job has erased the node already, and one of its plans could not list the disks
 	}
-	if erased := diskIDs(f.WipeTargets, f.erasedAtBoot()); len(s.ExpectedDisks) > 0 && !slices.Equal(erased, expected) {
+	if erased := diskIDs(f.WipeTargets, f.disksErasedAtBoot()); len(s.ExpectedDisks) > 0 && !slices.Equal(erased, expected) {
 		return lifecycle.Precondition.Errorf("the plan would erase the disks %v, but %v were confirmed; look at a new plan",
 			erased, expected)
 	}

@@ -24,14 +24,14 @@ func addRoleImages(w *fakes.Cluster) {
 }
 
 func hasUpgradedControlPlane(w *fakes.Cluster) bool {
-	return slices.Contains(w.Machine("ncn-m001").Files("/var/log/csm"), "/var/log/csm/upgrade_control_plane.sh")
+	return slices.Contains(w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), "/var/log/csm/upgrade_control_plane.sh")
 }
 
 func TestUpgradeWithAnImageForEachRole(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
 		addRoleImages(w)
-		w.AddConfiguration("management")
-		w.AddConfiguration("minimal-management")
+		w.AddCFSConfiguration("management")
+		w.AddCFSConfiguration("minimal-management")
 		_, ceph := fakes.CSM16.NextImages()
 		require.NoError(t, ncn.Upgrade(t.Context(), s, nineNodes,
 			ncn.Image("boot-images", masterImageID), ncn.WorkerImage("boot-images", workerImageID),
@@ -114,7 +114,7 @@ func TestCordonedNodePassesItsOwnValidation(t *testing.T) {
 		require.NoError(t, ncn.Validate(t.Context(), s.Host("ncn-w002")))
 
 		require.NoError(t, ncn.Uncordon(t.Context(), s.Host("ncn-w002")))
-		w.FailTest("ncn-w002", "nodes-ready")
+		w.FailGossTest("ncn-w002", "nodes-ready")
 		err := ncn.Validate(t.Context(), s.Host("ncn-w002"))
 		require.ErrorAs(t, err, new(*ncn.ValidationError), "Kubernetes does not explain this failure")
 	})
@@ -122,7 +122,7 @@ func TestCordonedNodePassesItsOwnValidation(t *testing.T) {
 
 func TestDVSServersNeedNoPodAtASiteWithoutCPS(t *testing.T) {
 	runOnRelease(t, fakes.CSM16, func(t *testing.T, w *fakes.Cluster, s *ncn.Site) {
-		w.ProjectByDVS("ncn-w001", "ncn-w002", "ncn-w003")
+		w.EnableDVSProjection("ncn-w001", "ncn-w002", "ncn-w003")
 		w.RemoveCPS()
 		require.NoError(t, ncn.CheckPrerequisites(t.Context(), s.Host("ncn-w002")))
 

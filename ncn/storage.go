@@ -18,25 +18,25 @@ func (p *planner) storageProcedure() procedure {
 		return procedure{
 			needs:    []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
 			optional: []string{viaChecks},
-			reads:    r.rebuildReads(r.skipIfFinishOnly(r.readOSDs), r.checkImageFitsWipe),
+			reads:    r.factReadsForRebuild(r.skipIfAlreadyInstalled(r.readOSDsToDestroy), r.checkImageFitsWipedStorage),
 			runbook:  selectRebuildRunbook(p, p.newStorageRunbooks, storageRunbooks.planRebuild, storageRunbooks.planRebuildUnreachable, storageRunbooks.planFinishRebuild),
 		}
 	case OpWipe:
 		return procedure{
 			needs:   []string{viaExec, viaPower, viaBSS, viaBackups, viaKube},
-			reads:   r.wipeReads(r.checkImageFitsWipe),
+			reads:   r.factReadsForWipe(r.checkImageFitsWipedStorage),
 			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planWipe),
 		}
 	case OpSetBootParameters:
 		proc := p.commonProcedure(lifecycle.Storage)
 		if p.spec.Image != nil {
-			proc.reads = []step.Check{r.checkImageFitsWipe}
+			proc.reads = []step.Check{r.checkImageFitsWipedStorage}
 		}
 		return proc
 	case OpPostRebuild:
 		return procedure{
 			needs:   []string{viaExec, viaBSS, viaKube},
-			reads:   []step.Check{r.readDocs},
+			reads:   []step.Check{r.readDocsPackage},
 			runbook: lazyRunbook(p.newStorageRunbooks, storageRunbooks.planPostRebuild),
 		}
 	case OpPostUpgrade:
@@ -47,15 +47,15 @@ func (p *planner) storageProcedure() procedure {
 
 // storageRunbooks lists the steps of each operation on a storage node.
 type storageRunbooks struct {
-	node      node
+	node      nodeComponents
 	ceph      ceph.Host
 	firstBoot ceph.FirstBoot
-	class     nodeClass
+	class     postUpgradeSteps
 	liveDir   string // rd.live.dir of the new system
 }
 
 func (p *planner) newStorageRunbooks() storageRunbooks {
-	f, n := p.facts, p.newNode()
+	f, n := p.facts, p.newNodeComponents()
 	n.disks.ErasesTables = strings.HasPrefix(n.restart.Image, boot.OldImages) && !f.Unreachable
 	return storageRunbooks{
 		node: n,
@@ -67,25 +67,25 @@ func (p *planner) newStorageRunbooks() storageRunbooks {
 			BSS: p.site.BSS, Node: f.Node, GlobalData: p.spec.GlobalData, DestroysOSDs: f.OSDs != nil,
 			CorrectsBSS: f.InUpgrade,
 		},
-		class:   p.newNodeClass(),
+		class:   p.newPostUpgradeSteps(),
 		liveDir: f.Plan,
 	}
 }
 
 // checkInstallKeepsOSDs refuses to reinstall a node whose next boot might destroy its OSDs.
 func (s storageRunbooks) checkInstallKeepsOSDs(ctx context.Context) error {
-	return step.All(s.firstBoot.CheckKeepsOSDs, s.node.restart.CheckImageGeneration)(ctx)
+	return step.ChainChecks(s.firstBoot.CheckKeepsOSDs, s.node.restart.CheckKnownImageGeneration)(ctx)
 }
 
-// checkErasable makes the last checks before the node's own installation is erased.
-func (s storageRunbooks) checkErasable(ctx context.Context) error {
+// checkSafeToErase makes the last checks before the node's own installation is erased.
+func (s storageRunbooks) checkSafeToErase(ctx context.Context) error {
 	n := s.node
-	return step.All(step.EndDryRun, s.ceph.CheckStopped, n.machine.CheckSameBoot, n.disks.CheckUnchanged,
-		n.files.CheckSaved, n.outage.Recheck)(ctx)
+	return step.ChainChecks(step.SkipRestInDryRun, s.ceph.CheckStopped, n.machine.CheckSameBoot, n.disks.CheckDisksUnchanged,
+		n.files.CheckReadableAndCurrent, n.outage.RecheckMayGoDown)(ctx)
 }
 
-func (s storageRunbooks) cephReadyStep() lifecycle.Step {
-	ready := s.node.outage.CanSpareStep()
+func (s storageRunbooks) waitCephCanSpareStep() lifecycle.Step {
+	ready := s.node.outage.WaitCanSpareStep()
 	ready.ID, ready.Summary = "ceph-ready", "wait until Ceph is healthy, and can do without "+s.node.machine.Node.Name
 	ready.Help, ready.Precondition = "Run ceph health detail.", s.checkInstallKeepsOSDs
 	return ready
@@ -97,7 +97,7 @@ func (s storageRunbooks) resetOverlaySteps(before ...step.Check) []lifecycle.Ste
 	if s.node.disks.ErasesTables {
 		return nil
 	}
-	return []lifecycle.Step{s.node.params.ResetOverlayStep(s.liveDir, before...)}
+	return []lifecycle.Step{s.node.params.SetOverlayResetStep(s.liveDir, before...)}
 }
 
 // wipeStep returns the wipe, or a step that only makes the checks if an earlier wipe has left nothing to erase.
@@ -110,12 +110,12 @@ func (s storageRunbooks) wipeStep(before step.Check) lifecycle.Step {
 	return s.node.disks.WipeStep(before)
 }
 
-func (s storageRunbooks) osdDestroyer() ceph.Destroyer {
-	return ceph.Destroyer{Host: s.ceph, Wiper: s.node.disks, IsOff: s.node.bmc.IsOff}
+func (s storageRunbooks) osdDestroyer() ceph.OSDDestroyer {
+	return ceph.OSDDestroyer{Host: s.ceph, Wiper: s.node.disks, IsOff: s.node.bmc.IsOff}
 }
 
-func (s storageRunbooks) armStep() lifecycle.Step {
-	arm := s.node.armWhileOffStep(s.osdDestroyer().CheckEmpty, s.node.files.Verify)
+func (s storageRunbooks) armToDestroyOSDsStep() lifecycle.Step {
+	arm := s.node.armWhileOffStep(s.osdDestroyer().CheckSafeToDestroy, s.node.files.Verify)
 	arm.Summary = "set metal.no-wipe=0: " + s.node.machine.Node.Name + " destroys " + s.ceph.Destroyed.String() + " at its next boot"
 	return arm
 }
@@ -123,47 +123,47 @@ func (s storageRunbooks) armStep() lifecycle.Step {
 func (s storageRunbooks) planRebuild() (r runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	osds := s.osdDestroyer()
-	r.checkAtPlanning(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Prepare, and take the node out of Ceph.
-	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
+	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
 	if s.firstBoot.CorrectsBSS {
-		r.addSteps(s.firstBoot.KeepOSDsStep())
+		r.addSteps(s.firstBoot.DisableClusterBootstrapStep())
 	}
-	r.addSteps(s.cephReadyStep())
-	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
-	r.addSteps(n.outage.LockStep())
+	r.addSteps(s.waitCephCanSpareStep())
+	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.outage.AcquireRoleLockStep())
 	if destroysOSDs {
 		r.addSteps(osds.DrainStep())
 	}
-	r.addSteps(s.ceph.StopSteps(n.outage.Recheck)...)
+	r.addSteps(s.ceph.SetNooutAndStopSteps(n.outage.RecheckMayGoDown)...)
 	r.addSteps(n.backupBeforeErasing)
 
 	if destroysOSDs {
 		// The armed boot erases all disks. The node is armed only while it is off.
 		powerOff := n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs,
-			osds.CheckUnchanged, osds.CheckEmpty, s.checkErasable)
-		powerOff.Done = osds.IsTurnedOff
-		r.addSteps(n.params.SetStep())
-		r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+			osds.CheckNoUnplannedOSDs, osds.CheckSafeToDestroy, s.checkSafeToErase)
+		powerOff.Done = osds.WasTurnedOffByRun
+		r.addSteps(n.params.SetImageAndGlobalsStep())
+		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
 		r.addSteps(powerOff)
-		r.addSteps(s.armStep())
+		r.addSteps(s.armToDestroyOSDsStep())
 	} else {
 		// Only the node's own installation is erased. The node is never armed.
-		mayErase := step.All(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkErasable)
-		r.addSteps(n.bmc.CheckStep("bmc-recheck", mayErase))
+		mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkSafeToErase)
+		r.addSteps(n.bmc.TestBootOverrideStep("bmc-recheck", mayErase))
 		r.addSteps(s.wipeStep(mayErase))
-		r.addSteps(n.params.SetStep())
+		r.addSteps(n.params.SetImageAndGlobalsStep())
 		r.addSteps(s.resetOverlaySteps()...)
-		r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
-		r.addSteps(n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, n.disks.CheckNoneAdded, n.outage.Recheck,
-			step.EndDryRun, n.files.CheckSaved))
+		r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
+		r.addSteps(n.restart.CutPowerStep(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, n.disks.CheckNoDiskAdded, n.outage.RecheckMayGoDown,
+			step.SkipRestInDryRun, n.files.CheckReadableAndCurrent))
 	}
 
 	// Install the new system.
-	r.addSteps(n.restart.NetworkPowerOnStep(s.checkInstallKeepsOSDs))
-	r.addSteps(n.restart.BootScriptStep())
-	r.addSteps(n.restart.WaitSteps()...)
+	r.addSteps(n.restart.PowerOnForNetbootStep(s.checkInstallKeepsOSDs))
+	r.addSteps(n.restart.WaitBootScriptFetchStep())
+	r.addSteps(n.restart.WaitForBootSteps()...)
 	s.addCephReturnSteps(&r)
 	s.addCleanupSteps(&r)
 	return r
@@ -173,35 +173,35 @@ func (s storageRunbooks) planRebuild() (r runbook) {
 // destroys them arms the node, and so can install images of CSM 1.5 and later on blank disks.
 func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
-	mayErase := step.All(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, step.EndDryRun, n.files.CheckSaved)
-	r.checkAtPlanning(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	mayErase := step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, step.SkipRestInDryRun, n.files.CheckReadableAndCurrent)
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
 	// Take the node out of Ceph.
 	r.addSteps(n.identifyByBMCStep())
 	if s.firstBoot.CorrectsBSS {
-		r.addSteps(s.firstBoot.KeepOSDsStep())
+		r.addSteps(s.firstBoot.DisableClusterBootstrapStep())
 	}
-	r.addSteps(s.cephReadyStep())
-	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
-	r.addSteps(n.outage.LockStep())
+	r.addSteps(s.waitCephCanSpareStep())
+	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.outage.AcquireRoleLockStep())
 	if destroysOSDs {
 		r.addSteps(s.osdDestroyer().DrainStep())
 	}
-	r.addSteps(s.ceph.NoOutStep())
+	r.addSteps(s.ceph.SetNooutStep())
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.outage.Recheck))
+	r.addSteps(n.restart.CutPowerStep(mayErase, n.machine.CheckUnreachable, n.outage.RecheckMayGoDown))
 
 	// Install the new system.
-	r.addSteps(n.params.SetStep())
-	r.addSteps(n.bmc.NetworkBootStep(n.returnGate.CanReinstall))
+	r.addSteps(n.params.SetImageAndGlobalsStep())
+	r.addSteps(n.bmc.SetNetworkBootOnceStep(n.returnGate.CanReinstall))
 	if destroysOSDs {
-		r.addSteps(s.armStep())
+		r.addSteps(s.armToDestroyOSDsStep())
 	} else {
 		r.addSteps(s.resetOverlaySteps(mayErase, n.bmc.CheckOff)...)
 	}
-	r.addSteps(n.restart.NetworkPowerOnStep(mayErase))
-	r.addSteps(n.restart.BootScriptStep())
-	waits := n.restart.WaitSteps()
+	r.addSteps(n.restart.PowerOnForNetbootStep(mayErase))
+	r.addSteps(n.restart.WaitBootScriptFetchStep())
+	waits := n.restart.WaitForBootSteps()
 	if !destroysOSDs {
 		waits[0].Help += " If its system disks are new, rebuild it with destroyOSDs: only an armed boot partitions them."
 	}
@@ -213,7 +213,7 @@ func (s storageRunbooks) planRebuildUnreachable() (r runbook) {
 
 // planFinishRebuild lists the remaining steps of a rebuild that has already installed the node.
 func (s storageRunbooks) planFinishRebuild() (r runbook) {
-	r.addSteps(s.node.machine.IdentifyStep())
+	r.addSteps(s.node.machine.VerifyIdentityStep())
 	s.addCephReturnSteps(&r)
 	return r
 }
@@ -221,9 +221,9 @@ func (s storageRunbooks) planFinishRebuild() (r runbook) {
 func (s storageRunbooks) addCephReturnSteps(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
-		r.addSteps(n.params.DisarmStep("disarm"))
+		r.addSteps(n.params.DisarmDiskWipeStep("disarm"))
 	}
-	r.addSteps(n.params.KeepOverlayStep("overlay-keep"))
+	r.addSteps(n.params.ClearOverlayResetStep("overlay-keep"))
 	if isPurged := n.state.Finishes && !n.state.LacksFiles; destroysOSDs && !isPurged {
 		r.addSteps(s.osdDestroyer().PurgeStep())
 	}
@@ -231,60 +231,60 @@ func (s storageRunbooks) addCephReturnSteps(r *runbook) {
 	if destroysOSDs {
 		r.addSteps(s.osdDestroyer().RemoveOSDFilesStep())
 	}
-	r.addSteps(s.ceph.ReturnSteps()...)
-	r.addSteps(s.ceph.ServiceSteps()...)
-	r.addSteps(n.docs.Steps()...)
-	n.addValidation(r)
-	r.addSteps(n.outage.IsBackStep())
-	r.addSteps(n.files.FinishStep())
+	r.addSteps(s.ceph.RejoinClusterSteps()...)
+	r.addSteps(s.ceph.SetUpAuxiliaryServicesSteps()...)
+	r.addSteps(n.docs.InstallPackageSteps()...)
+	n.addGossTestStep(r)
+	r.addSteps(n.outage.WaitBackInServiceStep())
+	r.addSteps(n.files.MarkRebuildCompleteStep())
 }
 
 func (s storageRunbooks) addCleanupSteps(r *runbook) {
 	n, destroysOSDs := s.node, s.ceph.Destroyed != nil
 	if destroysOSDs {
-		r.addFinally(n.params.DisarmStep("final-disarm"))
+		r.addFinally(n.params.DisarmDiskWipeStep("final-disarm"))
 	}
-	r.addFinally(n.params.KeepOverlayStep("final-overlay-keep"))
-	r.addFinally(n.restart.FinalHostKeySteps()...)
+	r.addFinally(n.params.ClearOverlayResetStep("final-overlay-keep"))
+	r.addFinally(n.restart.FinalStoreHostKeySteps()...)
 	if destroysOSDs {
-		r.addFinally(s.osdDestroyer().CleanupStep())
+		r.addFinally(s.osdDestroyer().MarkSurvivingOSDsInStep())
 	}
-	r.addFinally(s.ceph.CleanupStep())
-	r.addFinally(n.bmc.CleanupStep())
-	r.addFinally(n.outage.UnlockStep())
+	r.addFinally(s.ceph.RestartAndClearNooutStep())
+	r.addFinally(n.bmc.ClearBootOverrideStep())
+	r.addFinally(n.outage.ReleaseRoleLockStep())
 }
 
 func (s storageRunbooks) planWipe() (r runbook) {
 	n := s.node
-	r.checkAtPlanning(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
+	r.addPlanningChecks(n.outage.PrecheckShutdown, n.returnGate.CanReinstall)
 
-	r.addSteps(n.machine.IdentifyStep(n.disks.CheckUnchanged))
-	r.addSteps(s.cephReadyStep())
-	r.addSteps(n.bmc.CheckStep("bmc-check", n.returnGate.CanReinstall))
-	r.addSteps(n.outage.LockStep())
-	r.addSteps(s.ceph.StopSteps(n.outage.Recheck)...)
+	r.addSteps(n.machine.VerifyIdentityStep(n.disks.CheckDisksUnchanged))
+	r.addSteps(s.waitCephCanSpareStep())
+	r.addSteps(n.bmc.TestBootOverrideStep("bmc-check", n.returnGate.CanReinstall))
+	r.addSteps(n.outage.AcquireRoleLockStep())
+	r.addSteps(s.ceph.SetNooutAndStopSteps(n.outage.RecheckMayGoDown)...)
 	r.addSteps(n.backupBeforeErasing)
-	r.addSteps(s.wipeStep(step.All(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkErasable)))
+	r.addSteps(s.wipeStep(step.ChainChecks(n.returnGate.CanReinstall, s.checkInstallKeepsOSDs, s.checkSafeToErase)))
 	r.addSteps(s.resetOverlaySteps()...)
 
-	r.addFinally(s.ceph.WipeCleanupStep())
-	r.addFinally(n.bmc.CleanupStep())
-	r.addFinally(n.outage.UnlockStep())
+	r.addFinally(s.ceph.RestartUnlessWipedStep())
+	r.addFinally(n.bmc.ClearBootOverrideStep())
+	r.addFinally(n.outage.ReleaseRoleLockStep())
 	return r
 }
 
 func (s storageRunbooks) planPostRebuild() runbook {
 	r := s.node.planPostRebuild()
-	r.addSteps(s.ceph.ReturnSteps()...)
-	r.addSteps(s.ceph.ServiceSteps()...)
-	r.addSteps(s.node.outage.IsBackStep())
-	r.addSteps(s.node.files.FinishStep())
+	r.addSteps(s.ceph.RejoinClusterSteps()...)
+	r.addSteps(s.ceph.SetUpAuxiliaryServicesSteps()...)
+	r.addSteps(s.node.outage.WaitBackInServiceStep())
+	r.addSteps(s.node.files.MarkRebuildCompleteStep())
 	return r
 }
 
 func (s storageRunbooks) planPostUpgrade() (r runbook) {
-	r.addSteps(s.class.sameImageStep())
-	r.addSteps(s.class.monitoringStep())
-	r.addSteps(s.firstBoot.PreloadStep(s.class.site.Inventory))
+	r.addSteps(s.class.checkSameImageStep())
+	r.addSteps(s.class.deployCephMonitoringStep())
+	r.addSteps(s.firstBoot.EnableImagePreloadStep(s.class.site.Inventory))
 	return r
 }

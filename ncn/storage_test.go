@@ -93,7 +93,7 @@ func TestRestoreIsRefusedWhileCephRuns(t *testing.T) {
 		require.ErrorContains(t, err, "systemctl stop ceph.target")
 		requireNoCall(t, w, "ncn.restore")
 
-		m.SetService("ceph.target", false)
+		m.SetServiceEnabled("ceph.target", false)
 		require.NoError(t, ncn.Restore(t.Context(), h))
 		now, err := m.ReadFile(keyring)
 		require.NoError(t, err)
@@ -117,12 +117,12 @@ func TestStorageRefusals(t *testing.T) {
 	}{
 		"an armed node": {func(t *testing.T, w *fakes.Cluster) {
 			w.AllowArmed("ncn-s001")
-			require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
+			require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
 		}, "metal.no-wipe"},
 		"a first boot that makes a new cluster": {edit("ncn-s001", func(e *bss.Entry) error {
-			return bss.SetUser(e, "runcmd", []any{"/srv/cray/storage-ceph-cloudinit.sh"})
+			return bss.SetUserData(e, "runcmd", []any{"/srv/cray/storage-ceph-cloudinit.sh"})
 		}), "storage-ceph-cloudinit.sh"},
-		"a site that erases OSDs": {edit(bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "wipe-ceph-osds", "yes") }), "wipe-ceph-osds"},
+		"a site that erases OSDs": {edit(bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "wipe-ceph-osds", "yes") }), "wipe-ceph-osds"},
 		"an image of an unknown generation": {func(t *testing.T, w *fakes.Cluster) {
 			w.AddBootImage("other-images/ceph/1", "")
 			edit("ncn-s001", func(e *bss.Entry) error {
@@ -198,7 +198,7 @@ func TestRebootOfAnArmedStorageNode(t *testing.T) {
 		h := w.Site().Host("ncn-s001")
 		require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 		w.AllowArmed("ncn-s001")
-		require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
+		require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-s001").XName()))
 		require.ErrorContains(t, ncn.Reboot(t.Context(), h, ncn.AllowErase()), "destroy its OSDs")
 		require.Equal(t, 1, w.Machine("ncn-s001").Generation())
 	})
@@ -214,7 +214,7 @@ func TestOneStorageNodeAtATime(t *testing.T) {
 			}
 			if c.Op == fakes.PowerSet && c.Detail == "off" {
 				for _, m := range w.Machines() {
-					if !m.Up() {
+					if !m.IsUp() {
 						t.Errorf("%s is turned off while %s is out", c.Host, m.Name())
 					}
 				}
@@ -263,8 +263,8 @@ func TestRebootStorageNodes(t *testing.T) {
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.KeepHostKeys {
 				m := w.Machine(c.Host)
-				m.SetService("ceph.target", false)
-				time.AfterFunc(5*time.Minute, func() { m.SetService("ceph.target", true) })
+				m.SetServiceEnabled("ceph.target", false)
+				time.AfterFunc(5*time.Minute, func() { m.SetServiceEnabled("ceph.target", true) })
 			}
 			return nil
 		})
@@ -424,7 +424,7 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 	const script = "storage-ceph-cloudinit.sh"
 	spoil := func(t *testing.T, w *fakes.Cluster) {
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-s001").XName(), func(e *bss.Entry) error {
-			return bss.SetUser(e, "runcmd", []any{"/srv/cray/" + script})
+			return bss.SetUserData(e, "runcmd", []any{"/srv/cray/" + script})
 		}))
 	}
 	for name, try := range map[string]func(*testing.T, *fakes.Cluster, ncn.Host){
@@ -432,7 +432,7 @@ func TestFirstBootKeepsTheCluster(t *testing.T) {
 			require.NoError(t, ncn.Wipe(t.Context(), h, ncn.Storage))
 			spoil(t, w)
 			require.ErrorContains(t, ncn.Reboot(t.Context(), h), script)
-			require.True(t, w.Machine("ncn-s001").Up())
+			require.True(t, w.Machine("ncn-s001").IsUp())
 		},
 		"a resumed rebuild": func(t *testing.T, w *fakes.Cluster, _ ncn.Host) {
 			run := stopStorageRebuildAfter(t, w, "power-off")

@@ -28,7 +28,7 @@ func CephTolerance(ctx context.Context, site *Site) (int, error) {
 	if hosts == nil {
 		return 0, lifecycle.OpErrorf(lifecycle.NotFound, op, "the inventory has no storage node")
 	}
-	t, err := site.cephTolerance(ctx, hosts)
+	t, err := site.cephFailureTolerance(ctx, hosts)
 	if err != nil {
 		return 0, lifecycle.WrapOp(err, op)
 	}

@@ -53,7 +53,7 @@ func Upgrade(ctx context.Context, site *Site, hosts []string, opts ...Option) er
 	if asked := lifecycle.NewConfig(o.run...).Journal; asked != lifecycle.NewConfig().Journal {
 		return wrapRefusal(lifecycle.Invalid.Errorf("an upgrade uses Site.Journal; set that instead of WithJournal"), "ncn.Upgrade", "")
 	}
-	jobs := job.New(site.Journal, newKind(site, options{hooks: o.hooks}))
+	jobs := job.New(site.Journal, newJobKind(site, options{hooks: o.hooks}))
 	jobs.PollInterval = site.PollInterval
 	return lifecycle.WrapOp(jobs.With(append(site.runOptions(), o.run...)...).Run(ctx, o.spec), "ncn.Upgrade")
 }
@@ -65,15 +65,15 @@ const (
 	workerGroup  = "workers"
 )
 
-// upgradePolicy adds the order of an upgrade to the caller's policy. The caller's concurrency limit applies to the workers.
-func upgradePolicy(p rollout.Policy) rollout.Policy {
+// policyWithUpgradeOrder adds the order of an upgrade to the caller's policy. The caller's concurrency limit applies to the workers.
+func policyWithUpgradeOrder(p rollout.Policy) rollout.Policy {
 	p.Serial, p.MaxPerGroup, p.MaxByGroup = true, 1, map[string]int{workerGroup: max(1, p.MaxConcurrent)}
 	p.After = map[string][]string{PostStorage: {storageGroup}, PostKubernetes: {masterGroup, workerGroup, m001}}
 	return p
 }
 
-// orderUpgrade returns the hosts of an upgrade in their order.
-func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMember, error) {
+// orderUpgradeHosts returns the hosts of an upgrade in their order.
+func orderUpgradeHosts(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.Node) ([]batchMember, error) {
 	groupOf := map[lifecycle.Role]string{
 		lifecycle.Storage: storageGroup, lifecycle.Master: masterGroup, lifecycle.Worker: workerGroup,
 	}
@@ -85,13 +85,13 @@ func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.
 		}
 		groups[group] = append(groups[group], batchMember{Host: n.Name, Role: n.Role, Group: group})
 	}
-	if err := spec.checkImagesFit(nodes); err != nil {
+	if err := spec.checkImagesCoverRoles(nodes); err != nil {
 		return nil, err
 	}
 	for _, post := range []batchMember{
 		{PostStorage, lifecycle.Storage, PostStorage, true}, {PostKubernetes, lifecycle.Master, PostKubernetes, true},
 	} {
-		completes, err := upgradesWholeClass(ctx, site, spec, post.Role)
+		completes, err := leavesClassOnOneImage(ctx, site, spec, post.Role)
 		if err != nil {
 			return nil, err
 		}
@@ -103,8 +103,8 @@ func orderUpgrade(ctx context.Context, site *Site, spec Spec, nodes []lifecycle.
 		groups[m001], groups[PostKubernetes]), nil
 }
 
-// checkImagesFit refuses an upgrade that has images for only some of its nodes, or an unused image.
-func (s Spec) checkImagesFit(nodes []lifecycle.Node) error {
+// checkImagesCoverRoles refuses an upgrade that has images for only some of its nodes, or an unused image.
+func (s Spec) checkImagesCoverRoles(nodes []lifecycle.Node) error {
 	has := map[lifecycle.Role]bool{}
 	for _, n := range nodes {
 		has[n.Role] = true
@@ -147,32 +147,32 @@ func isSameImageClass(a, b lifecycle.Role) bool {
 	return (a == lifecycle.Storage) == (b == lifecycle.Storage)
 }
 
-// upgradesWholeClass reports whether all nodes of the role's class may run one image after the upgrade.
-func upgradesWholeClass(ctx context.Context, site *Site, spec Spec, role lifecycle.Role) (bool, error) {
+// leavesClassOnOneImage reports whether all nodes of the role's class may run one image after the upgrade.
+func leavesClassOnOneImage(ctx context.Context, site *Site, spec Spec, role lifecycle.Role) (bool, error) {
 	all, err := site.Inventory.Nodes(ctx)
 	if err != nil {
 		return false, err
 	}
-	images, upgraded, isWhole := classImages{}, false, true
+	images, upgraded, isWhole := nodesByImage{}, false, true
 	for _, n := range all {
 		if !isSameImageClass(n.Role, role) {
 			continue
 		}
 		var image string
-		switch wanted := spec.forNode(n).Image; {
+		switch wanted := spec.narrowToNode(n).Image; {
 		case !slices.Contains(spec.Hosts, n.Name):
 			isWhole = false
 			if image, err = boot.RunningImage(ctx, site.newMachine(n)); err != nil {
 				continue // the post-upgrade asks again
 			}
 		case wanted != nil:
-			image, upgraded = boot.ImagePath(wanted.MetalServer("")), true
+			image, upgraded = boot.ImagePathFromURL(wanted.MetalServerURL("")), true
 		default:
 			e, err := site.BSS.Get(ctx, n.XName)
 			if err != nil {
 				return false, err
 			}
-			image, upgraded = boot.ImageOf(e.Params), true
+			image, upgraded = boot.ImageFromCmdline(e.Params), true
 		}
 		images[roleImage{n.Role, image}] = nil
 	}
@@ -180,7 +180,7 @@ func upgradesWholeClass(ctx context.Context, site *Site, spec Spec, role lifecyc
 	if !upgraded || isWhole && spec.WorkerImage != nil {
 		return upgraded, nil
 	}
-	return images.haveOneBase(ctx, site)
+	return images.shareBaseImage(ctx, site)
 }
 
 // planPostUpgrade plans a post-upgrade on the first node of its role.

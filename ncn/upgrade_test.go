@@ -61,7 +61,7 @@ func requireUpgraded(t *testing.T, w *fakes.Cluster) {
 	out, _, _ := w.RunCeph("health")
 	require.Equal(t, "HEALTH_OK\n", out)
 	require.Equal(t, []string{"node-exporter", "alertmanager"}, w.CephServices())
-	require.Len(t, w.Machine("ncn-m001").Files("/var/log/csm"), 4)
+	require.Len(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"), 4)
 }
 
 // A post-upgrade waits for a node that is held or cordoned, and is left out when a node was skipped.
@@ -89,7 +89,7 @@ func TestUpgradeWithANodeSetAside(t *testing.T) {
 				states := hostStates(t, jobs, id)
 				require.Equal(t, job.HostDone, states["ncn-m001"])
 				require.Equal(t, job.HostSkipped, states[ncn.PostKubernetes])
-				require.Empty(t, w.Machine("ncn-m001").Files("/var/log/csm"))
+				require.Empty(t, w.Machine("ncn-m001").ListPathsUnder("/var/log/csm"))
 				require.NoError(t, ncn.Rebuild(t.Context(), w.Site().Host(c.host), ncn.Worker, newImages[0]))
 				require.NoError(t, jobs.Continue(t.Context(), id))
 			}
@@ -104,9 +104,9 @@ func TestUpgrade(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Release: fakes.CSM12, Masters: 3, Workers: 3, Storage: 3})
 		s001 := w.Machine("ncn-s001").XName() // BSS still has what the installation of the cluster needed
-		require.NoError(t, bss.Update(t.Context(), w.BSS(), bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "wipe-ceph-osds", "yes") }))
+		require.NoError(t, bss.Update(t.Context(), w.BSS(), bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "wipe-ceph-osds", "yes") }))
 		require.NoError(t, bss.Update(t.Context(), w.BSS(), s001, func(e *bss.Entry) error {
-			return bss.SetUser(e, "runcmd", []any{"true", "/srv/cray/scripts/common/storage-ceph-cloudinit.sh"})
+			return bss.SetUserData(e, "runcmd", []any{"true", "/srv/cray/scripts/common/storage-ceph-cloudinit.sh"})
 		}))
 		jobs, spec := newJobService(w.Site()), upgradeSpec(nineNodes...)
 		spec.Policy.MaxConcurrent = 2
@@ -285,7 +285,7 @@ func upgradeKilledAt(t *testing.T, at int) (k *crashInjector, end string) {
 		requireUpgraded(t, w)
 		require.Empty(t, w.Check(), k.where)
 		for _, host := range nineNodes {
-			end += backupTime.ReplaceAllString(w.Snapshot(host), "")
+			end += backupTime.ReplaceAllString(w.DescribeNodeState(host), "")
 		}
 	})
 	return k, end

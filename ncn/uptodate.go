@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// isUpToDate reports whether the job's work on a node is already done, by this job or by other means. earlier lists the job's failed runs on the node. The plan of such a node only verifies its health, so that an upgraded node is not erased again because it is briefly not ready.
-func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (bool, error) {
+// isNodeWorkDone reports whether the job's work on a node is already done, by this job or by other means. earlier lists the job's failed runs on the node. The plan of such a node only verifies its health, so that an upgraded node is not erased again because it is briefly not ready.
+func (b batch) isNodeWorkDone(ctx context.Context, host string, earlier []string) (bool, error) {
 	op := b.spec.Op
 	if op != OpUpgrade && (len(earlier) == 0 || !op.isOneOf(OpRebuild, OpReboot)) {
 		return false, nil
@@ -20,15 +20,15 @@ func (b batch) isUpToDate(ctx context.Context, host string, earlier []string) (b
 	if err != nil {
 		return false, err
 	}
-	now, err := b.site.newMachine(node).Identify(ctx)
+	now, err := b.site.newMachine(node).ReadVerifiedIdentity(ctx)
 	if err != nil {
 		return false, nil //nolint:nilerr // the planner deals with a node that does not answer
 	}
-	wanted := b.spec.forNode(node).Image
-	if wanted != nil && boot.ImageOf(now.CmdLine) != boot.ImagePath(wanted.MetalServer("")) {
+	wanted := b.spec.narrowToNode(node).Image
+	if wanted != nil && boot.ImageFromCmdline(now.CmdLine) != boot.ImagePathFromURL(wanted.MetalServerURL("")) {
 		return false, nil
 	}
-	if op != OpReboot && now.Mark.Image != boot.ImageOf(now.CmdLine) { // the node may run a new kernel on the old system
+	if op != OpReboot && now.Mark.Image != boot.ImageFromCmdline(now.CmdLine) { // the node may run a new kernel on the old system
 		return false, nil
 	}
 	if op != OpUpgrade {
@@ -71,29 +71,29 @@ func (s *Site) loadRunFacts(ctx context.Context, run string) (f Facts, err error
 	return f, err
 }
 
-// upToDateProcedure verifies a node on which the job's work is done. The procedure also applies the
+// verifyOnlyProcedure verifies a node on which the job's work is done. The procedure also applies the
 // parts of the spec that need no new system.
-func (p *planner) upToDateProcedure() procedure {
-	proc := procedure{needs: p.site.gateTransports(p.facts.Node.Role), reads: []step.Check{p.reader.readDocs}}
+func (p *planner) verifyOnlyProcedure() procedure {
+	proc := procedure{needs: p.site.transportsNeededByGates(p.facts.Node.Role), reads: []step.Check{p.reader.readDocsPackage}}
 	if p.facts.ReplacesRun != "" && p.facts.Node.Role != lifecycle.Storage { // the failed run may have ended before CFS configured the node
 		proc.optional = []string{viaCFS}
 	}
 	if p.spec.Op == OpRebuild {
 		proc.optional = append(proc.optional, viaChecks)
 	}
-	proc.runbook = lazyRunbook(p.newNode, func(n node) (r runbook) {
+	proc.runbook = lazyRunbook(p.newNodeComponents, func(n nodeComponents) (r runbook) {
 		r.addSteps(noOpStep("up-to-date", p.facts.Node.Name+" needs no further "+string(p.spec.Op)))
 		if len(p.spec.GlobalData) > 0 {
-			r.addSteps(n.params.SetStep())
+			r.addSteps(n.params.SetImageAndGlobalsStep())
 		}
 		if n.services.UsesCFS {
-			r.addSteps(n.services.ConfiguredStep())
+			r.addSteps(n.services.WaitCFSConfiguredStep())
 		}
-		r.addSteps(n.docs.Steps()...)
+		r.addSteps(n.docs.InstallPackageSteps()...)
 		if p.spec.Op == OpRebuild { // a reboot has its own suites
-			n.addValidation(&r)
+			n.addGossTestStep(&r)
 		}
-		r.addSteps(n.outage.IsBackStep())
+		r.addSteps(n.outage.WaitBackInServiceStep())
 		return r
 	})
 	return proc

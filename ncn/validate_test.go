@@ -64,8 +64,8 @@ func TestValidateWaitsForATest(t *testing.T) {
 		t.Run(title, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.FailTest("ncn-w001", title)
-				w.HealTest("ncn-w001", title, 10*time.Minute+time.Second)
+				w.FailGossTest("ncn-w001", title)
+				w.HealGossTest("ncn-w001", title, 10*time.Minute+time.Second)
 				start := time.Now()
 				var seen []string
 				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), recordWaits(&seen))
@@ -103,8 +103,8 @@ func TestValidateGivesUp(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.FailTest("ncn-w001", "disk-space")
-				w.FailTest("ncn-w001", "clock-skew") // one of both suites
+				w.FailGossTest("ncn-w001", "disk-space")
+				w.FailGossTest("ncn-w001", "clock-skew") // one of both suites
 				start := time.Now()
 				var told *ncn.Report
 				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), append(c.opts, ncn.WithReport(func(r *ncn.Report) { told = r }))...)
@@ -138,17 +138,17 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 			_, err := w.Goss().Check(t.Context(), lifecycle.Node{Name: "ncn-w001", Role: lifecycle.Worker}, suite)
 			require.NoError(t, err)
 			time.Sleep(time.Minute)
-			w.FailTest("ncn-w001", "disk-space") // nobody sees it
+			w.FailGossTest("ncn-w001", "disk-space") // nobody sees it
 		},
 		"failed, and healed since": func(_ *testing.T, w *fakes.Cluster) {
-			w.FailTest("ncn-w001", "disk-space")
-			w.HealTest("ncn-w001", "disk-space", time.Minute)
+			w.FailGossTest("ncn-w001", "disk-space")
+			w.HealGossTest("ncn-w001", "disk-space", time.Minute)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-				w.CacheTestResults("ncn-w001")
+				w.CacheGossResults("ncn-w001")
 				prepare(t, w)
 				var seen []string
 				report, err := validateWithReport(t.Context(), w.Site().Host("ncn-w001"), recordWaits(&seen))
@@ -195,8 +195,8 @@ func TestValidateNoticesCachedAnswers(t *testing.T) {
 func TestValidateWhileTheClockIsSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailTest("ncn-w001", "disk-space")
-		w.HealTest("ncn-w001", "disk-space", 5*time.Minute)
+		w.FailGossTest("ncn-w001", "disk-space")
+		w.HealGossTest("ncn-w001", "disk-space", 5*time.Minute)
 		site := w.Site()
 		site.Checks = clockAheadChecks{site.Checks, time.Now().Add(2 * time.Minute)}
 		began := time.Now()
@@ -317,7 +317,7 @@ func TestValidateErrors(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailTest(node, "disk-space")
+		w.FailGossTest(node, "disk-space")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		report, err := validateWithReport(ctx, w.Site().Host(node))
@@ -498,7 +498,7 @@ func TestRebuildValidates(t *testing.T) {
 func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailTest("ncn-w001", "static-routes")
+		w.FailGossTest("ncn-w001", "static-routes")
 		err := planAndRunRebuild(t.Context(), w, w.Site(), nil)
 		require.Equal(t, lifecycle.StateFailed, lifecycle.StateOf(err))
 		var v *ncn.ValidationError
@@ -513,7 +513,7 @@ func TestRebuildOfAnUnhealthyNodeFails(t *testing.T) {
 func TestRebuildCanceledDuringItsValidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-		w.FailTest("ncn-w001", "static-routes")
+		w.FailGossTest("ncn-w001", "static-routes")
 		var asked time.Time
 		w.OnCall(func(c fakes.Call) error {
 			if c.Op == fakes.GossRead && asked.IsZero() {

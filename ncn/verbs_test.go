@@ -113,7 +113,7 @@ func TestRebootKeepsADisarmedNode(t *testing.T) {
 func TestRebootOfAnArmedNode(t *testing.T) {
 	for name, spoil := range map[string]func(t *testing.T, w *fakes.Cluster){
 		"armed": func(t *testing.T, w *fakes.Cluster) {
-			require.NoError(t, bss.Arm(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
+			require.NoError(t, bss.ArmDiskWipe(t.Context(), w.BSS(), w.Machine("ncn-w001").XName()))
 		},
 		"without the parameter": func(t *testing.T, w *fakes.Cluster) {
 			require.NoError(t, bss.Update(t.Context(), w.BSS(), w.Machine("ncn-w001").XName(), func(e *bss.Entry) error {
@@ -159,12 +159,12 @@ func TestRebootOfANodeArmedAfterThePlan(t *testing.T) {
 			w.AllowArmed("ncn-w001")
 			w.OnCall(nil, func(c fakes.Call) error {
 				if c.Op == fakes.PowerSetBoot && !off || c.Op == fakes.PowerSet && off {
-					return bss.Arm(t.Context(), w.BSS(), m.XName())
+					return bss.ArmDiskWipe(t.Context(), w.BSS(), m.XName())
 				}
 				return nil
 			})
 			require.ErrorContains(t, site.Run(t.Context(), p), "is armed")
-			require.Equal(t, off, !m.Up())
+			require.Equal(t, off, !m.IsUp())
 			require.Equal(t, 1, m.Generation())
 		})
 	}
@@ -184,8 +184,8 @@ func (c swappedBMCs) Do(ctx context.Context, _ power.BMC, a power.Action) error 
 	return c.Controller.Do(ctx, c.other, a)
 }
 
-func (c swappedBMCs) Boot(ctx context.Context, _ power.BMC) (power.Boot, error) {
-	return c.Controller.Boot(ctx, c.other)
+func (c swappedBMCs) BootOverride(ctx context.Context, _ power.BMC) (power.Boot, error) {
+	return c.Controller.BootOverride(ctx, c.other)
 }
 
 func (c swappedBMCs) SetBoot(ctx context.Context, _ power.BMC, b power.Boot) error {
@@ -249,7 +249,7 @@ func TestNodeThatWasNotInstalledIsNoticed(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "off" {
-				return bss.Disarm(context.Background(), w.BSS(), w.Machine("ncn-w001").XName())
+				return bss.DisarmDiskWipe(context.Background(), w.BSS(), w.Machine("ncn-w001").XName())
 			}
 			return nil
 		})

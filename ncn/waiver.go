@@ -91,7 +91,7 @@ func (w Waivers) skipWaivedSteps(r runbook) {
 			check = waiveConfiguration
 		}
 		if w.hasWaiver(check) {
-			r.steps[i] = noOpStep(s.ID, "the check "+check+" is waived: "+printable.Line(w[check], 500))
+			r.steps[i] = noOpStep(s.ID, "the check "+check+" is waived: "+printable.SanitizeLine(w[check], 500))
 		}
 	}
 }

@@ -66,8 +66,8 @@ func TestWipeStopsAtAHeldDisk(t *testing.T) {
 				require.False(t, isArmed(t, w, "ncn-w001"))
 				require.True(t, m.ServiceEnabled("kubelet.service"))
 				require.True(t, m.ServiceEnabled("containerd.service"))
-				require.Equal(t, "/var/lib/containerd", m.Device("/dev/sdc2").Overlay)
-				require.Equal(t, "/run/lib-containerd", m.Device("/dev/sdc2").Mount)
+				require.Equal(t, "/var/lib/containerd", m.BlockDevice("/dev/sdc2").Overlay)
+				require.Equal(t, "/run/lib-containerd", m.BlockDevice("/dev/sdc2").Mount)
 				_, marked := m.Stat("/var/lib/lifecycle/wiped")
 				require.Error(t, marked)
 			})
@@ -189,7 +189,7 @@ func TestAnotherMachineInTheMiddleOfAWipe(t *testing.T) {
 		},
 		"another has its address and its host keys": {
 			func(t *testing.T, w *fakes.Cluster) {
-				keys := []string{w.Machine("ncn-w001").AuthorizedKey(), w.Machine("ncn-w002").AuthorizedKey()}
+				keys := []string{w.Machine("ncn-w001").PublicHostKey(), w.Machine("ncn-w002").PublicHostKey()}
 				n, err := w.Node(t.Context(), "ncn-w001")
 				require.NoError(t, err)
 				require.NoError(t, w.Exec().(lifecycle.HostKeyKeeper).KeepHostKeys(t.Context(), n, keys))

@@ -32,7 +32,7 @@ func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 		return err
 	}
 	if o.native {
-		return nativeCycle(ctx, op, ctl, bmc, o, before)
+		return cycleWithBMCCommand(ctx, op, ctl, bmc, o, before)
 	}
 	ctx = context.WithoutCancel(ctx)
 	if err := turnOffAndSettle(ctx, op, ctl, bmc, o, o.settleTime); err != nil {
@@ -41,7 +41,7 @@ func Cycle(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	return driveToState(ctx, op, ctl, bmc, On, o)
 }
 
-func nativeCycle(ctx context.Context, op string, ctl Controller, bmc BMC, o options, before State) error {
+func cycleWithBMCCommand(ctx context.Context, op string, ctl Controller, bmc BMC, o options, before State) error {
 	if before == Off {
 		return driveToState(ctx, op, ctl, bmc, On, o)
 	}
@@ -59,7 +59,7 @@ func sendOnceAndConfirm(ctx context.Context, op string, ctl Controller, bmc BMC,
 		err := ctl.Do(call, bmc, a)
 		cancel()
 		w.sends, w.lastCommandErr = 1, err
-		if err != nil && hadNoEffect(err) {
+		if err != nil && errorProvesNoEffect(err) {
 			return lifecycle.Wrap(err, op, bmc.String())
 		}
 		sent := err

@@ -43,7 +43,7 @@ func ExampleCycle() {
 	ctl := &powertest.Machine{Initial: power.On}
 	err := power.Cycle(context.Background(), ctl, power.BMC{Host: "10.1.0.7"}, power.WithPollInterval(20*time.Millisecond, time.Second),
 		power.WithSettleTime(10*time.Millisecond))
-	fmt.Println(err, ctl.Actions())
+	fmt.Println(err, ctl.RecordedActions())
 	// Output: <nil> [off on]
 }
 
@@ -58,7 +58,7 @@ func ExampleSetBoot() {
 	ctl := &powertest.Machine{}
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 	err := power.SetBoot(context.Background(), ctl, bmc, power.Boot{Device: power.PXE, EFI: true})
-	kept, _ := ctl.Boot(context.Background(), bmc)
+	kept, _ := ctl.BootOverride(context.Background(), bmc)
 	fmt.Println(err, kept)
 	// Output: <nil> pxe, UEFI, next boot only
 }
@@ -70,7 +70,7 @@ func ExampleGuard() {
 	bmc := power.BMC{Name: "x3000c0s7b0", Host: "10.1.0.7"}
 
 	err := power.TurnOff(context.Background(), power.Guard(ctl, locks), bmc)
-	fmt.Println(errors.Is(err, lifecycle.Conflict), ctl.Actions())
+	fmt.Println(errors.Is(err, lifecycle.Conflict), ctl.RecordedActions())
 
 	allowed := power.Guard(ctl, locks, power.AllowLocked("this site keeps its management nodes locked"),
 		power.OnOverride(func(_ context.Context, o power.Override) error {
@@ -78,7 +78,7 @@ func ExampleGuard() {
 			return err
 		}))
 	err = power.TurnOff(context.Background(), allowed, bmc, power.WithSettleTime(time.Millisecond))
-	fmt.Println(err, ctl.Actions())
+	fmt.Println(err, ctl.RecordedActions())
 	// Output:
 	// true []
 	// x3000c0s7b0: off is sent although it is locked: this site keeps its management nodes locked

@@ -83,10 +83,10 @@ func Fallback(controllers ...Controller) *Chain {
 	c := &Chain{controllers: slices.Clone(controllers), preferences: make(map[operationKey]preference)}
 	count := map[string]int{}
 	for _, ctl := range controllers {
-		count[controllerName(ctl)]++
+		count[controllerTypeName(ctl)]++
 	}
 	for i, ctl := range controllers {
-		name := controllerName(ctl)
+		name := controllerTypeName(ctl)
 		if count[name] > 1 {
 			name = fmt.Sprintf("%s %d", name, i+1)
 		}
@@ -95,7 +95,9 @@ func Fallback(controllers ...Controller) *Chain {
 	return c
 }
 
-func controllerName(ctl Controller) string { return strings.TrimPrefix(fmt.Sprintf("%T", ctl), "*") }
+func controllerTypeName(ctl Controller) string {
+	return strings.TrimPrefix(fmt.Sprintf("%T", ctl), "*")
+}
 
 // State implements [Controller].
 func (c *Chain) State(ctx context.Context, bmc BMC) (state State, err error) {
@@ -106,22 +108,22 @@ func (c *Chain) State(ctx context.Context, bmc BMC) (state State, err error) {
 	return state, err
 }
 
-// Boot implements [Controller].
-func (c *Chain) Boot(ctx context.Context, bmc BMC) (kept Boot, err error) {
+// BootOverride implements [Controller].
+func (c *Chain) BootOverride(ctx context.Context, bmc BMC) (kept Boot, err error) {
 	err = c.tryControllers(ctx, "power.Boot", "Boot", bmc, func(ctx context.Context, ctl Controller) (err error) {
-		kept, err = ctl.Boot(ctx, bmc)
+		kept, err = ctl.BootOverride(ctx, bmc)
 		return err
 	}, nil)
 	return kept, err
 }
 
-// CheckPermitted implements [Permitter], and asks the Controllers in the order in which a write would try them.
-func (c *Chain) CheckPermitted(ctx context.Context, bmc BMC) (err error) {
-	if err = c.validate("power.CheckPermitted", bmc); err != nil {
+// CheckWritePermitted implements [Permitter], and asks the Controllers in the order in which a write would try them.
+func (c *Chain) CheckWritePermitted(ctx context.Context, bmc BMC) (err error) {
+	if err = c.validate("power.CheckWritePermitted", bmc); err != nil {
 		return err
 	}
 	for _, ctl := range c.controllers {
-		if err = CheckPermitted(ctx, ctl, bmc); err == nil || !shouldTryNext(ctx, err, true) {
+		if err = CheckWritePermitted(ctx, ctl, bmc); err == nil || !shouldTryNextController(ctx, err, true) {
 			return err
 		}
 	}
@@ -144,11 +146,11 @@ func (c *Chain) Do(ctx context.Context, bmc BMC, a Action) error {
 
 // SetBoot implements [Controller].
 func (c *Chain) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
-	c.rotateOnRepeatedBoot(bmc, b)
+	c.switchControllerOnBootRewrite(bmc, b)
 	return c.tryControllers(ctx, "power.SetBoot", "SetBoot", bmc, func(ctx context.Context, ctl Controller) error {
 		return ctl.SetBoot(ctx, bmc, b)
 	}, func(ctx context.Context) writeOutcome {
-		kept, err := c.Boot(ctx, bmc)
+		kept, err := c.BootOverride(ctx, bmc)
 		return toWriteOutcome(kept.Matches(b), err)
 	})
 }
@@ -193,21 +195,21 @@ func (c *Chain) tryControllers(
 			c.Observer(a)
 		}
 		if err == nil {
-			c.recordSuccess(bmc, what, i)
+			c.rememberWorkingController(bmc, what, i)
 			return nil
 		}
 		attempts = append(attempts, a)
-		doubt := found != nil && !hadNoEffect(err) && lifecycle.KindOf(err) != lifecycle.Canceled
+		doubt := found != nil && !errorProvesNoEffect(err) && lifecycle.KindOf(err) != lifecycle.Canceled
 		if doubt {
 			switch found(ctx) {
 			case outcomeApplied:
-				c.recordSuccess(bmc, what, i)
+				c.rememberWorkingController(bmc, what, i)
 				return nil
 			case outcomeUnknown:
 				return joinAttemptErrors(op, bmc, attempts, true)
 			}
 		}
-		if !doubt && !shouldTryNext(ctx, err, found != nil) {
+		if !doubt && !shouldTryNextController(ctx, err, found != nil) {
 			break
 		}
 	}
@@ -226,8 +228,8 @@ func (c *Chain) validate(op string, bmc BMC) error {
 	return nil
 }
 
-// shouldTryNext reports whether another Controller may succeed.
-func shouldTryNext(ctx context.Context, err error, write bool) bool {
+// shouldTryNextController reports whether another Controller may succeed.
+func shouldTryNextController(ctx context.Context, err error, write bool) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unavailable, lifecycle.Unauthenticated:
 		return true
@@ -268,7 +270,7 @@ func combinedErrorKind(attempts []Attempt, write bool) lifecycle.Kind {
 	seen := map[lifecycle.Kind]bool{}
 	for _, a := range attempts {
 		kind := lifecycle.KindOf(a.Err)
-		if write && !hadNoEffect(a.Err) && kind != lifecycle.Canceled {
+		if write && !errorProvesNoEffect(a.Err) && kind != lifecycle.Canceled {
 			return lifecycle.Unknown
 		}
 		seen[kind] = true
@@ -311,8 +313,8 @@ func (c *Chain) controllerOrder(bmc BMC, what string) []int {
 	return all
 }
 
-// rotateOnRepeatedBoot starts with the next controller when the same override is written again soon.
-func (c *Chain) rotateOnRepeatedBoot(bmc BMC, b Boot) {
+// switchControllerOnBootRewrite starts with the next controller when the same override is written again soon.
+func (c *Chain) switchControllerOnBootRewrite(bmc BMC, b Boot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k := newOperationKey(bmc, "SetBoot")
@@ -324,10 +326,10 @@ func (c *Chain) rotateOnRepeatedBoot(bmc BMC, b Boot) {
 	c.preferences[k] = last
 }
 
-// recordSuccess records which controller succeeded, with the time of its first success in a row, so that the preferred controller is
+// rememberWorkingController records which controller succeeded, with the time of its first success in a row, so that the preferred controller is
 // tried again even if calls are frequent. For a boot override the time is that of the last write, so that the same controller
 // reads the override back.
-func (c *Chain) recordSuccess(bmc BMC, what string, index int) {
+func (c *Chain) rememberWorkingController(bmc BMC, what string, index int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	k, now := newOperationKey(bmc, what), time.Now()

@@ -58,9 +58,9 @@ func (s *hookedController) Do(ctx context.Context, bmc power.BMC, a power.Action
 	return s.callWithHook(ctx, powertest.Call{Op: powertest.Do, Action: a}, func() error { return s.Machine.Do(ctx, bmc, a) })
 }
 
-func (s *hookedController) Boot(ctx context.Context, bmc power.BMC) (b power.Boot, err error) {
+func (s *hookedController) BootOverride(ctx context.Context, bmc power.BMC) (b power.Boot, err error) {
 	err = s.callWithHook(ctx, powertest.Call{Op: powertest.Boot}, func() (err error) {
-		b, err = s.Machine.Boot(ctx, bmc)
+		b, err = s.Machine.BootOverride(ctx, bmc)
 		return err
 	})
 	return b, err
@@ -142,7 +142,7 @@ func TestFallback(t *testing.T) {
 			if diff := cmp.Diff(tt.said, p.said); diff != "" {
 				t.Errorf("attempts (-want +got):\n%s", diff)
 			}
-			if diff := cmp.Diff(tt.sent, p.machine.Actions()); diff != "" {
+			if diff := cmp.Diff(tt.sent, p.machine.RecordedActions()); diff != "" {
 				t.Errorf("commands (-want +got):\n%s", diff)
 			}
 		})

@@ -61,9 +61,9 @@ func (l Lock) String() string {
 // Locks looks up the locks of BMCs. Implementations are safe for concurrent use, and do not cache. Package ncn/csm has an
 // implementation for the Hardware State Manager.
 type Locks interface {
-	// Locked returns the lock of the BMC and of the machine behind it, whichever is stricter. NotFound means that the site does
+	// LookupLock returns the lock of the BMC and of the machine behind it, whichever is stricter. NotFound means that the site does
 	// not know this BMC; the BMC may still be in use.
-	Locked(ctx context.Context, bmc BMC) (Lock, error)
+	LookupLock(ctx context.Context, bmc BMC) (Lock, error)
 }
 
 // Override describes a write that a [Guard] permits only because of an option, although the BMC is locked or its lock is unknown.
@@ -75,7 +75,7 @@ type Override struct {
 }
 
 // GuardOption permits writes that a [Guard] refuses by default.
-type GuardOption func(*guard)
+type GuardOption func(*lockCheckingController)
 
 // AllowLocked permits writes to all locked BMCs, for a reason that must not be empty.
 //
@@ -83,7 +83,7 @@ type GuardOption func(*guard)
 // person may have locked the node on purpose: unlock the node, or work under a reservation. Writes to BMCs that others have
 // reserved, or with disabled reservations, are refused all the same.
 func AllowLocked(because string) GuardOption {
-	return func(g *guard) {
+	return func(g *lockCheckingController) {
 		g.allowLockedReason, g.err = because, cmp.Or(g.err, requireReason("AllowLocked", because))
 	}
 }
@@ -92,7 +92,7 @@ func AllowLocked(because string) GuardOption {
 // empty. Use AllowUnasked when the cluster's services are down because of the nodes that are to be repaired. When the source
 // refuses the query or sends an invalid answer, writes are still refused.
 func AllowUnasked(because string) GuardOption {
-	return func(g *guard) {
+	return func(g *lockCheckingController) {
 		g.allowUnaskedReason, g.err = because, cmp.Or(g.err, requireReason("AllowUnasked", because))
 	}
 }
@@ -101,7 +101,7 @@ func AllowUnasked(because string) GuardOption {
 // empty. In CSM, the BMC of ncn-m001 is often unknown, because it is on the site's own network.
 func AllowUnlisted(because string, names ...string) GuardOption {
 	names = slices.Clone(names)
-	return func(g *guard) {
+	return func(g *lockCheckingController) {
 		g.allowUnlistedReason, g.unlistedNames, g.err = because, names, cmp.Or(g.err, requireReason("AllowUnlisted", because))
 		if len(names) == 0 {
 			g.err = cmp.Or(g.err, lifecycle.OpErrorf(lifecycle.Invalid, "power.Guard", "AllowUnlisted names no BMC: name the BMCs that may be unknown"))
@@ -119,20 +119,20 @@ func requireReason(option, because string) error {
 // OnOverride calls record before each write that only an Allow option permits. When record returns an error, the write is refused
 // as Unavailable. record is called in the goroutine of the write.
 func OnOverride(record func(ctx context.Context, o Override) error) GuardOption {
-	return func(g *guard) { g.record = record }
+	return func(g *lockCheckingController) { g.record = record }
 }
 
 // Permitter is an optional second interface of a [Controller] that can refuse writes, such as that of [Guard].
 type Permitter interface {
-	// CheckPermitted returns the error with which a write to bmc would be refused now, or nil. Nothing is sent to the BMC.
-	CheckPermitted(ctx context.Context, bmc BMC) error
+	// CheckWritePermitted returns the error with which a write to bmc would be refused now, or nil. Nothing is sent to the BMC.
+	CheckWritePermitted(ctx context.Context, bmc BMC) error
 }
 
-// CheckPermitted returns the error with which ctl would refuse a write to bmc now. Call CheckPermitted before draining or erasing a node
+// CheckWritePermitted returns the error with which ctl would refuse a write to bmc now. Call CheckPermitted before draining or erasing a node
 // that must be restarted afterwards. A ctl that is no [Permitter] permits every write. Errors are those of [Guard].
-func CheckPermitted(ctx context.Context, ctl Controller, bmc BMC) error {
+func CheckWritePermitted(ctx context.Context, ctl Controller, bmc BMC) error {
 	if p, ok := ctl.(Permitter); ok {
-		return p.CheckPermitted(ctx, bmc)
+		return p.CheckWritePermitted(ctx, bmc)
 	}
 	return nil
 }
@@ -154,14 +154,14 @@ func CheckPermitted(ctx context.Context, ctl Controller, bmc BMC) error {
 // deadline while the lookup is Unavailable. A lock that is set between the lookup and the command is not noticed. A nil ctl or
 // locks, and an option without a reason, are Invalid.
 func Guard(ctl Controller, locks Locks, opts ...GuardOption) Controller {
-	g := &guard{ctl: ctl, locks: locks}
+	g := &lockCheckingController{ctl: ctl, locks: locks}
 	for _, opt := range opts {
 		opt(g)
 	}
 	return g
 }
 
-type guard struct {
+type lockCheckingController struct {
 	ctl   Controller
 	locks Locks
 
@@ -172,23 +172,23 @@ type guard struct {
 }
 
 // State asks the BMC.
-func (g *guard) State(ctx context.Context, bmc BMC) (State, error) {
+func (g *lockCheckingController) State(ctx context.Context, bmc BMC) (State, error) {
 	if err := g.validate(bmc); err != nil {
 		return "", err
 	}
 	return g.ctl.State(ctx, bmc)
 }
 
-// Boot asks the BMC.
-func (g *guard) Boot(ctx context.Context, bmc BMC) (Boot, error) {
+// BootOverride asks the BMC.
+func (g *lockCheckingController) BootOverride(ctx context.Context, bmc BMC) (Boot, error) {
 	if err := g.validate(bmc); err != nil {
 		return Boot{}, err
 	}
-	return g.ctl.Boot(ctx, bmc)
+	return g.ctl.BootOverride(ctx, bmc)
 }
 
 // Do sends the command if the lock permits.
-func (g *guard) Do(ctx context.Context, bmc BMC, a Action) error {
+func (g *lockCheckingController) Do(ctx context.Context, bmc BMC, a Action) error {
 	if err := g.authorizeWrite(ctx, bmc, string(a)); err != nil {
 		return err
 	}
@@ -196,14 +196,14 @@ func (g *guard) Do(ctx context.Context, bmc BMC, a Action) error {
 }
 
 // SetBoot writes the boot override if the lock permits.
-func (g *guard) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
+func (g *lockCheckingController) SetBoot(ctx context.Context, bmc BMC, b Boot) error {
 	if err := g.authorizeWrite(ctx, bmc, "boot from "+b.String()); err != nil {
 		return err
 	}
 	return g.ctl.SetBoot(ctx, bmc, b)
 }
 
-func (g *guard) validate(bmc BMC) error {
+func (g *lockCheckingController) validate(bmc BMC) error {
 	if err := validateArgs(guardOp, g.ctl, bmc); err != nil {
 		return err
 	}
@@ -215,15 +215,15 @@ func (g *guard) validate(bmc BMC) error {
 
 const guardOp = "power.Guard"
 
-// CheckPermitted implements [Permitter].
-func (g *guard) CheckPermitted(ctx context.Context, bmc BMC) error {
-	_, _, err := g.evaluateLock(ctx, bmc, "a command")
+// CheckWritePermitted implements [Permitter].
+func (g *lockCheckingController) CheckWritePermitted(ctx context.Context, bmc BMC) error {
+	_, _, err := g.lookUpAndCheckLock(ctx, bmc, "a command")
 	return err
 }
 
 // authorizeWrite returns an error if a write is refused. The error's kind tells the caller that nothing was sent.
-func (g *guard) authorizeWrite(ctx context.Context, bmc BMC, write string) error {
-	against, because, err := g.evaluateLock(ctx, bmc, write)
+func (g *lockCheckingController) authorizeWrite(ctx context.Context, bmc BMC, write string) error {
+	against, because, err := g.lookUpAndCheckLock(ctx, bmc, write)
 	if err != nil || against == "" || g.record == nil {
 		return err
 	}
@@ -234,25 +234,25 @@ func (g *guard) authorizeWrite(ctx context.Context, bmc BMC, write string) error
 	return nil
 }
 
-// evaluateLock looks up the lock. For a permitted write it returns the overridden objection and the reason, if any; else the refusal.
-func (g *guard) evaluateLock(ctx context.Context, bmc BMC, write string) (against, because string, err error) {
+// lookUpAndCheckLock looks up the lock. For a permitted write it returns the overridden objection and the reason, if any; else the refusal.
+func (g *lockCheckingController) lookUpAndCheckLock(ctx context.Context, bmc BMC, write string) (against, because string, err error) {
 	if err := g.validate(bmc); err != nil {
 		return "", "", err
 	}
 	asked, cancel := context.WithTimeout(ctx, lockTimeout)
-	lock, err := g.locks.Locked(asked, bmc)
+	lock, err := g.locks.LookupLock(asked, bmc)
 	cancel()
 	if ended := ctx.Err(); ended != nil {
 		return "", "", lifecycle.Errorf(lifecycle.Unavailable, guardOp, bmc.String(), "%q was not sent: stopped while its lock was looked up: %w", write, ended)
 	}
 	if err != nil {
-		return g.evaluateLookupError(bmc, write, err)
+		return g.allowOrRefuseUnknownLock(bmc, write, err)
 	}
-	return g.evaluateKnownLock(bmc, write, lock)
+	return g.checkLockAllowsWrite(bmc, write, lock)
 }
 
-// evaluateKnownLock decides about a write after the lock was looked up.
-func (g *guard) evaluateKnownLock(bmc BMC, write string, lock Lock) (against, because string, err error) {
+// checkLockAllowsWrite decides about a write after the lock was looked up.
+func (g *lockCheckingController) checkLockAllowsWrite(bmc BMC, write string, lock Lock) (against, because string, err error) {
 	free := func(how string) string {
 		if lock.Remedy != "" {
 			return how + " (" + lock.Remedy + ")"
@@ -277,8 +277,8 @@ func (g *guard) evaluateKnownLock(bmc BMC, write string, lock Lock) (against, be
 	return "", "", lifecycle.Errorf(lifecycle.Conflict, guardOp, bmc.String(), "the BMC is %s, so %q was not sent: %s", lock, write, advice)
 }
 
-// evaluateLookupError decides about a write after the lookup of the lock failed.
-func (g *guard) evaluateLookupError(bmc BMC, write string, cause error) (against, because string, err error) {
+// allowOrRefuseUnknownLock decides about a write after the lookup of the lock failed.
+func (g *lockCheckingController) allowOrRefuseUnknownLock(bmc BMC, write string, cause error) (against, because string, err error) {
 	kind, advice := lifecycle.KindOf(cause), "make sure that the lock can be looked up"
 	switch {
 	case kind == lifecycle.NotFound && g.allowUnlistedReason != "" && slices.Contains(g.unlistedNames, bmc.String()):
@@ -291,7 +291,7 @@ func (g *guard) evaluateLookupError(bmc BMC, write string, cause error) (against
 		}
 		advice = "retry later, or use power.AllowUnasked if nobody else can be working on the node"
 	}
-	if !hadNoEffect(cause) {
+	if !errorProvesNoEffect(cause) {
 		kind = lifecycle.Unavailable
 	}
 	return "", "", lifecycle.Errorf(kind, guardOp, bmc.String(), "the BMC's lock is unknown, so %q was not sent; %s: %w", write, advice, cause)

@@ -19,7 +19,9 @@ import (
 // locksFunc is a power.Locks.
 type locksFunc func(context.Context, power.BMC) (power.Lock, error)
 
-func (f locksFunc) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) { return f(ctx, bmc) }
+func (f locksFunc) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+	return f(ctx, bmc)
+}
 
 func fixedLocks(l power.Lock) locksFunc {
 	return func(context.Context, power.BMC) (power.Lock, error) { return l, nil }
@@ -142,14 +144,14 @@ func TestGuardReads(t *testing.T) {
 	state, err := ctl.State(t.Context(), node)
 	require.NoError(t, err)
 	require.Equal(t, power.On, state)
-	_, err = ctl.Boot(t.Context(), node)
+	_, err = ctl.BootOverride(t.Context(), node)
 	require.NoError(t, err)
 	require.Len(t, machine.Calls(), 2)
 
 	for name, bad := range map[string]power.Controller{"no controller": power.Guard(nil, fixedLocks(power.Lock{})), "no locks": power.Guard(machine, nil)} {
 		_, err = bad.State(t.Context(), node)
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
-		_, err = bad.Boot(t.Context(), node)
+		_, err = bad.BootOverride(t.Context(), node)
 		require.ErrorIs(t, err, lifecycle.Invalid, name)
 	}
 	require.ErrorIs(t, power.Guard(nil, fixedLocks(power.Lock{})).Do(t.Context(), node, power.ActionOn), lifecycle.Invalid)
@@ -193,7 +195,7 @@ func TestGuardHangs(t *testing.T) {
 		err = power.Guard(machine, hangs, power.AllowUnasked("it hangs")).Do(ctx, node, power.ActionCycle)
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
-		require.Equal(t, []power.Action{power.ActionReset}, machine.Actions())
+		require.Equal(t, []power.Action{power.ActionReset}, machine.RecordedActions())
 	})
 }
 
@@ -225,7 +227,7 @@ func TestVerbsBehindAGuard(t *testing.T) {
 			return power.Lock{}, nil
 		}))
 		require.NoError(t, power.TurnOff(t.Context(), ctl, node))
-		require.Equal(t, []power.Action{power.ActionOff}, machine.Actions())
+		require.Equal(t, []power.Action{power.ActionOff}, machine.RecordedActions())
 
 		err := power.TurnOn(t.Context(), power.Guard(machine, failingLocks(lifecycle.Unavailable)), node)
 		require.ErrorIs(t, err, lifecycle.Timeout)
@@ -264,13 +266,13 @@ func TestGuardOfACluster(t *testing.T) {
 		refuses(lifecycle.Conflict, "reserved by us (rebuild)")
 		require.NoError(t, power.TurnOff(t.Context(), power.Guard(w.Power(), w.Locks(key)), bmc))
 		require.NoError(t, power.TurnOn(t.Context(), power.Guard(w.Power(), w.Locks(key)), bmc))
-		w.DisableBMC("ncn-w001")
+		w.DisableBMCReservations("ncn-w001")
 		w.UnlockBMC("ncn-w001")
 		refuses(lifecycle.Conflict, "closed to reservations")
-		w.RepairBMC("ncn-w001")
+		w.EnableBMCReservations("ncn-w001")
 		w.LockBMC("x3000c0s2b0n0", "bob", "")
 		refuses(lifecycle.Conflict, "locked by bob")
-		w.UnlistBMC("ncn-w001")
+		w.RemoveNodeFromHSM("ncn-w001")
 		refuses(lifecycle.NotFound, "AllowUnlisted")
 		w.Fail(fakes.HSMLocks.On("ncn-w002").Times(2), lifecycle.Unavailable)
 		require.NoError(t, power.TurnOff(t.Context(), ctl, neighbour), "HSM was away for a moment")

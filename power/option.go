@@ -82,20 +82,20 @@ func WithSettleTime(d time.Duration) Option { return func(o *options) { o.settle
 // WithNativeCycle makes [Cycle] use the BMC's own cycle command, sent exactly once: see [Cycle] for the drawbacks.
 func WithNativeCycle() Option { return func(o *options) { o.native = true } }
 
-// WithSoftFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and turn the machine off hard when it
+// WithSoftShutdownFirst makes [TurnOff] and [Cycle] ask the operating system to shut down, and turn the machine off hard when it
 // is still on after grace.
-func WithSoftFirst(grace time.Duration) Option {
+func WithSoftShutdownFirst(grace time.Duration) Option {
 	return func(o *options) { o.shutdown, o.grace = shutdownSoftFirst, grace }
 }
 
-// WithForceCheck makes [WithSoftFirst] call check right before it forces the machine off. If check returns an error, the operation fails with that error, and the machine stays on.
-func WithForceCheck(check func(context.Context) error) Option {
+// WithCheckBeforeForceOff makes [WithSoftShutdownFirst] call check right before it forces the machine off. If check returns an error, the operation fails with that error, and the machine stays on.
+func WithCheckBeforeForceOff(check func(context.Context) error) Option {
 	return func(o *options) { o.forceCheck = check }
 }
 
-// WithSoftOnly makes [TurnOff] and [Cycle] ask the operating system to shut down, and never use force: a machine that does
+// WithSoftShutdownOnly makes [TurnOff] and [Cycle] ask the operating system to shut down, and never use force: a machine that does
 // not obey within the deadline is a Timeout.
-func WithSoftOnly() Option { return func(o *options) { o.shutdown = shutdownSoftOnly } }
+func WithSoftShutdownOnly() Option { return func(o *options) { o.shutdown = shutdownSoftOnly } }
 
 // WithProgress calls f after every poll that did not end the wait, with the awaited condition and the last observation. f runs in the caller's goroutine and must not block.
 func WithProgress(f func(waitingFor, why string)) Option {

@@ -127,5 +127,5 @@ func isTemporaryRefusal(err error) bool {
 	return kind == lifecycle.Unavailable || kind == lifecycle.Precondition
 }
 
-// hadNoEffect reports whether err proves that the command had no effect. After any other error, the command may have taken effect.
-func hadNoEffect(err error) bool { return isTemporaryRefusal(err) || isPermanent(err) }
+// errorProvesNoEffect reports whether err proves that the command had no effect. After any other error, the command may have taken effect.
+func errorProvesNoEffect(err error) bool { return isTemporaryRefusal(err) || isPermanent(err) }

@@ -43,7 +43,7 @@ type Boot struct {
 	Device     Device
 	EFI        bool // UEFI, not legacy
 	Persistent bool // for all boots, not only the next
-	// FirmwareUnknown is set by [Controller.Boot] if the BMC does not tell the firmware. EFI is then
+	// FirmwareUnknown is set by [Controller.BootOverride] if the BMC does not tell the firmware. EFI is then
 	// meaningless: the machine boots with the firmware of its setup. Writes ignore the field.
 	FirmwareUnknown bool
 }
@@ -95,8 +95,8 @@ type Controller interface {
 	State(ctx context.Context, bmc BMC) (State, error)
 	// Do sends one command, once.
 	Do(ctx context.Context, bmc BMC, a Action) error
-	// Boot reads the boot override that the BMC keeps.
-	Boot(ctx context.Context, bmc BMC) (Boot, error)
+	// BootOverride reads the boot override that the BMC keeps.
+	BootOverride(ctx context.Context, bmc BMC) (Boot, error)
 	// SetBoot writes the boot override.
 	SetBoot(ctx context.Context, bmc BMC, b Boot) error
 }

@@ -97,17 +97,17 @@ func TestVerbs(t *testing.T) {
 		{name: "refused for now, then accepted", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Precondition), do: turnOff, sent: acts(power.ActionOff, power.ActionOff), state: power.Off, atMost: 40 * time.Second},
 		{name: "denied", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, many, false, lifecycle.Denied), do: turnOff, kind: lifecycle.Denied, sent: acts(power.ActionOff), state: power.On},
 
-		{name: "soft first, obeyed", machine: newMachineOn(), delay: 30 * time.Second, do: with(turnOff, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff), state: power.Off, atMost: 50 * time.Second},
-		{name: "soft first, ignored, then hard", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: with(turnOff, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 80 * time.Second},
-		{name: "soft first, not implemented: hard at the next look", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftFirst(time.Minute)),
+		{name: "soft first, obeyed", machine: newMachineOn(), delay: 30 * time.Second, do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)), sent: acts(power.ActionSoftOff), state: power.Off, atMost: 50 * time.Second},
+		{name: "soft first, ignored, then hard", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 80 * time.Second},
+		{name: "soft first, not implemented: hard at the next look", machine: newMachineOn(), hook: failFirstCalls(powertest.Do, 1, false, lifecycle.Invalid), do: with(turnOff, power.WithSoftShutdownFirst(time.Minute)),
 			sent: acts(power.ActionSoftOff, power.ActionOff), state: power.Off, atMost: 15 * time.Second},
-		{name: "soft only, ignored: no force", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: with(turnOff, power.WithSoftOnly()), kind: lifecycle.Timeout, sent: acts(power.ActionSoftOff), state: power.On},
+		{name: "soft only, ignored: no force", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: with(turnOff, power.WithSoftShutdownOnly()), kind: lifecycle.Timeout, sent: acts(power.ActionSoftOff), state: power.On},
 
 		{name: "cycle", machine: newMachineOn(), do: cycle, sent: acts(power.ActionOff, power.ActionOn), state: power.On, atMost: 10 * time.Second},
 		{name: "cycle of a machine that is off", machine: newMachineOff(), do: cycle, sent: acts(power.ActionOn), state: power.On, atMost: 10 * time.Second},
 		{name: "cycle: off is ignored", machine: newMachineOn(), hook: ignoreFirstCommands(1), do: cycle, sent: acts(power.ActionOff, power.ActionOff, power.ActionOn), state: power.On, atMost: time.Minute},
 		{name: "cycle: never off, so never on", machine: newMachineOn(), hook: ignoreFirstCommands(many), do: cycle, kind: lifecycle.Timeout, sent: acts(power.ActionOff, power.ActionOff, power.ActionOff), state: power.On},
-		{name: "cycle soft", machine: newMachineOn(), do: with(cycle, power.WithSoftFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On},
+		{name: "cycle soft", machine: newMachineOn(), do: with(cycle, power.WithSoftShutdownFirst(time.Minute)), sent: acts(power.ActionSoftOff, power.ActionOn), state: power.On},
 
 		{name: "native cycle, seen", machine: newMachineOn(), offFor: 5 * time.Second, do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionCycle), state: power.On, atMost: 10 * time.Second},
 		{name: "native cycle, the answer is lost, seen", machine: newMachineOn(), offFor: 5 * time.Second, hook: failFirstCalls(powertest.Do, 1, true, lifecycle.Unknown), do: with(cycle, power.WithNativeCycle()), sent: acts(power.ActionCycle), state: power.On},
@@ -144,7 +144,7 @@ func TestVerbs(t *testing.T) {
 					require.Equal(t, node.Name, e.Host)
 					require.True(t, strings.HasPrefix(e.Op, "power."), e.Op)
 				}
-				if diff := cmp.Diff(tt.sent, m.Actions()); diff != "" {
+				if diff := cmp.Diff(tt.sent, m.RecordedActions()); diff != "" {
 					t.Errorf("commands (-want +got):\n%s", diff)
 				}
 				if tt.atMost != 0 {
@@ -220,7 +220,7 @@ func TestCycleTurnsOnAfterCancel(t *testing.T) {
 					state, _ := m.State(t.Context(), node)
 					require.Equal(t, power.On, state)
 					require.NoError(t, err)
-					require.Equal(t, []power.Action{power.ActionOff, power.ActionOn}, m.Actions())
+					require.Equal(t, []power.Action{power.ActionOff, power.ActionOn}, m.RecordedActions())
 				})
 			})
 		}
@@ -385,7 +385,7 @@ func TestSetBootClearsUnaskedPersistence(t *testing.T) {
 		err := power.SetBoot(t.Context(), m, node, power.Boot{Device: power.PXE, EFI: true})
 		require.ErrorIs(t, err, lifecycle.Unavailable)
 		require.ErrorContains(t, err, `it keeps "pxe, UEFI, persistent" after 3 writes and was told to clear it`)
-		kept, err := m.Boot(t.Context(), node)
+		kept, err := m.BootOverride(t.Context(), node)
 		require.NoError(t, err)
 		require.Equal(t, power.DeviceNone, kept.Device)
 	})

@@ -29,7 +29,7 @@ func Reset(ctx context.Context, ctl Controller, bmc BMC, opts ...Option) error {
 	defer cancel()
 	err = ctl.Do(call, bmc, ActionReset)
 	switch {
-	case err != nil && hadNoEffect(err):
+	case err != nil && errorProvesNoEffect(err):
 		return lifecycle.Wrap(err, op, bmc.String())
 	case err != nil:
 		return newUnconfirmedError(op, bmc, ActionReset, err, nil)

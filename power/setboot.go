@@ -25,10 +25,10 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 	}
 	return runWithPoller(ctx, op, ctl, bmc, newOptions(opts), func(ctx context.Context, w *poller) error {
 		for {
-			kept, err := w.writeBoot(ctx, b)
+			kept, err := w.writeAndVerifyBootOverride(ctx, b)
 			switch {
 			case err != nil:
-				w.clearPersistentBoot(ctx, b, kept)
+				w.clearUnwantedPersistentOverride(ctx, b, kept)
 				return err
 			case kept.Matches(b):
 				return nil
@@ -39,13 +39,13 @@ func SetBoot(ctx context.Context, ctl Controller, bmc BMC, b Boot, opts ...Optio
 			}
 			return lifecycle.Errorf(lifecycle.Unavailable, op, bmc.String(),
 				"asked the BMC for %q, it keeps %q after %d writes%s: set the boot device in the firmware's setup, or choose an override that the BMC supports",
-				b, kept, w.sends, w.clearPersistentBoot(ctx, b, kept))
+				b, kept, w.sends, w.clearUnwantedPersistentOverride(ctx, b, kept))
 		}
 	})
 }
 
-// clearPersistentBoot removes a one-time override that the BMC made persistent, and returns a note for the error.
-func (w *poller) clearPersistentBoot(ctx context.Context, asked, kept Boot) string {
+// clearUnwantedPersistentOverride removes a one-time override that the BMC made persistent, and returns a note for the error.
+func (w *poller) clearUnwantedPersistentOverride(ctx context.Context, asked, kept Boot) string {
 	if asked.Persistent || !kept.Persistent || kept.Device == DeviceNone {
 		return ""
 	}
@@ -57,8 +57,8 @@ func (w *poller) clearPersistentBoot(ctx context.Context, asked, kept Boot) stri
 	return " and was told to clear it"
 }
 
-// writeBoot writes the override once, and reads it back until it matches or the retry interval is over.
-func (w *poller) writeBoot(ctx context.Context, b Boot) (kept Boot, err error) {
+// writeAndVerifyBootOverride writes the override once, and reads it back until it matches or the retry interval is over.
+func (w *poller) writeAndVerifyBootOverride(ctx context.Context, b Boot) (kept Boot, err error) {
 	want := "to keep the boot override " + b.String()
 	call, cancel := context.WithTimeout(ctx, callTimeout)
 	err = w.ctl.SetBoot(call, w.bmc, b)
@@ -73,7 +73,7 @@ func (w *poller) writeBoot(ctx context.Context, b Boot) (kept Boot, err error) {
 	w.sends++
 	w.interval = w.o.initialPoll
 	for end := time.Now().Add(w.o.retryIntervalOr(bootRetryInterval)); ; {
-		kept, err = w.readBoot(ctx)
+		kept, err = w.readBootOverride(ctx)
 		if err != nil || kept.Matches(b) || !time.Now().Before(end) {
 			return kept, err
 		}
@@ -83,11 +83,11 @@ func (w *poller) writeBoot(ctx context.Context, b Boot) (kept Boot, err error) {
 	}
 }
 
-// readBoot reads the override. A temporary failure is stored in w.lastErr.
-func (w *poller) readBoot(ctx context.Context) (Boot, error) {
+// readBootOverride reads the override. A temporary failure is stored in w.lastErr.
+func (w *poller) readBootOverride(ctx context.Context) (Boot, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	kept, err := w.ctl.Boot(ctx, w.bmc)
+	kept, err := w.ctl.BootOverride(ctx, w.bmc)
 	w.lastErr = err
 	switch {
 	case err == nil:

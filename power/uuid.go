@@ -56,7 +56,7 @@ func SameUUID(a, b string) bool {
 }
 
 // SystemUUID implements [Identifier]. A read needs no lookup of the lock.
-func (g *guard) SystemUUID(ctx context.Context, bmc BMC) (string, error) {
+func (g *lockCheckingController) SystemUUID(ctx context.Context, bmc BMC) (string, error) {
 	if err := g.validate(bmc); err != nil {
 		return "", err
 	}
@@ -106,8 +106,8 @@ func (u uuid) isPlaceholder() bool {
 
 // equalInAnyByteOrder compares two UUIDs, each of which may have been read in the order of SMBIOS or of RFC 4122.
 func (u uuid) equalInAnyByteOrder(other uuid) bool {
-	for _, x := range []uuid{u, u.swapFields()} {
-		for _, y := range []uuid{other, other.swapFields()} {
+	for _, x := range []uuid{u, u.swapSMBIOSByteOrder()} {
+		for _, y := range []uuid{other, other.swapSMBIOSByteOrder()} {
 			if x == y || x == y.reverseBytes() {
 				return true
 			}
@@ -116,8 +116,8 @@ func (u uuid) equalInAnyByteOrder(other uuid) bool {
 	return false
 }
 
-// swapFields converts between the byte orders of RFC 4122 and SMBIOS.
-func (u uuid) swapFields() uuid {
+// swapSMBIOSByteOrder converts between the byte orders of RFC 4122 and SMBIOS.
+func (u uuid) swapSMBIOSByteOrder() uuid {
 	slices.Reverse(u[:4])
 	slices.Reverse(u[4:6])
 	slices.Reverse(u[6:8])

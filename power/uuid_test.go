@@ -54,7 +54,7 @@ func (f failingIdentifier) SystemUUID(context.Context, power.BMC) (string, error
 // lockedEverywhere reports every BMC as locked.
 type lockedEverywhere struct{}
 
-func (lockedEverywhere) Locked(context.Context, power.BMC) (power.Lock, error) {
+func (lockedEverywhere) LookupLock(context.Context, power.BMC) (power.Lock, error) {
 	return power.Lock{Locked: true}, nil
 }
 

@@ -107,7 +107,7 @@ func TestRoundTrip(t *testing.T) {
 			require.NoError(t, err)
 			m, err := backup.Verify(t.Context(), store, prefix)
 			require.NoError(t, err)
-			require.Equal(t, &backup.Sealing{Algorithm: "age-encryption.org/v1", Recipients: []string{agecrypt.Fingerprint(key[0])}}, m.Sealed)
+			require.Equal(t, &backup.Sealing{Algorithm: "age-encryption.org/v1", Recipients: []string{agecrypt.RecipientFingerprint(key[0])}}, m.Sealed)
 			require.Equal(t, "root/.ssh/id_ed25519", m.Entries[0].Path)
 			_, err = backup.Restore(t.Context(), store, prefix, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
 				data, err := io.ReadAll(r)

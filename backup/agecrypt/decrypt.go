@@ -17,14 +17,14 @@ import (
 // Errors: NotFound without a private key; Precondition when no available key opens the archive, or another program encrypted it;
 // Invalid for a malformed key; and those of the Credentials.
 func (s *Store) Open(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
-	plain, err := s.decryptReader(ctx, r, sealing)
+	plain, err := s.newDecryptingReader(ctx, r, sealing)
 	if err != nil {
 		return nil, lifecycle.WrapOp(err, "agecrypt.Open")
 	}
 	return plain, nil
 }
 
-func (s *Store) decryptReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
+func (s *Store) newDecryptingReader(ctx context.Context, r io.Reader, sealing backup.Sealing) (io.Reader, error) {
 	if sealing.Algorithm != Algorithm {
 		return nil, lifecycle.Precondition.Errorf("the archive is sealed with %.100q, but this store supports only %s: use the store that made it", sealing.Algorithm, Algorithm)
 	}

@@ -16,9 +16,9 @@ import (
 // Algorithm is the name of this encryption in manifests.
 const Algorithm = "age-encryption.org/v1"
 
-// Fingerprint returns the name of a recipient in manifests and errors: 16 hex digits of the SHA-256 of the public key as
+// RecipientFingerprint returns the name of a recipient in manifests and errors: 16 hex digits of the SHA-256 of the public key as
 // age-keygen(1) prints it.
-func Fingerprint(recipient string) string {
+func RecipientFingerprint(recipient string) string {
 	sum := sha256.Sum256([]byte(recipient))
 	return hex.EncodeToString(sum[:8])
 }
@@ -52,7 +52,7 @@ func parseRecipients(recipients []string) ([]age.Recipient, backup.Sealing, erro
 			return nil, sealing, lifecycle.Invalid.Errorf(`Recipients[%d] is not a public key of age: want "age1…" or "age1pq1…", as age-keygen prints it`, i)
 		}
 		all = append(all, parsed...)
-		sealing.Recipients = append(sealing.Recipients, Fingerprint(text))
+		sealing.Recipients = append(sealing.Recipients, RecipientFingerprint(text))
 	}
 	if _, err := age.Encrypt(io.Discard, all...); err != nil {
 		return nil, sealing, lifecycle.Invalid.Errorf("Recipients are incompatible: use either hybrid keys (age1pq1…) or X25519 keys, not both: %w", err)

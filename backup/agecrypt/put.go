@@ -15,7 +15,7 @@ const ageHeader = "age-encryption.org/v1\n" // the first line of every age file 
 // Put stores an object. An unencrypted archive is a Precondition error: it means that another Store wraps this one and hides its Seal method. Other errors are those of the underlying store.
 func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	err := s.checkConfigured()
-	if err == nil && isArchive(key) {
+	if err == nil && isArchiveKey(key) {
 		r = &encryptedOnlyReader{r: r}
 	}
 	if err == nil {
@@ -24,8 +24,8 @@ func (s *Store) Put(ctx context.Context, key string, r io.Reader) error {
 	return lifecycle.WrapOp(err, "agecrypt.Put")
 }
 
-// isArchive reports whether package backup keeps an archive under key.
-func isArchive(key string) bool {
+// isArchiveKey reports whether package backup keeps an archive under key.
+func isArchiveKey(key string) bool {
 	return strings.HasPrefix(path.Base(key), "archive") && strings.HasSuffix(key, ".tar.zst")
 }
 

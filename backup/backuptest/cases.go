@@ -52,8 +52,8 @@ func (s suite) putString(ctx context.Context, rest, content string) error {
 	return nil
 }
 
-// checkContent returns an error unless the object has that content.
-func (s suite) checkContent(ctx context.Context, rest, content string) error {
+// checkObjectContent returns an error unless the object has that content.
+func (s suite) checkObjectContent(ctx context.Context, rest, content string) error {
 	r, err := s.store.Get(ctx, s.prefixedKey(rest))
 	if err != nil {
 		return fmt.Errorf("Get %s: %w", s.prefixedKey(rest), err)
@@ -68,8 +68,8 @@ func (s suite) checkContent(ctx context.Context, rest, content string) error {
 	return nil
 }
 
-// checkAbsent returns an error if the key exists.
-func (s suite) checkAbsent(ctx context.Context, rest string) error {
+// checkObjectAbsent returns an error if the key exists.
+func (s suite) checkObjectAbsent(ctx context.Context, rest string) error {
 	r, err := s.store.Get(ctx, s.prefixedKey(rest))
 	if err == nil {
 		_ = r.Close()
@@ -89,7 +89,7 @@ func (s suite) testRoundTrip(ctx context.Context) error {
 		if err := s.putString(ctx, name, content); err != nil {
 			return err
 		}
-		if err := s.checkContent(ctx, name, content); err != nil {
+		if err := s.checkObjectContent(ctx, name, content); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (s suite) testExistingKeyConflicts(ctx context.Context) error {
 	if err := checkErrorKind(lifecycle.Conflict, "the second Put", err); err != nil {
 		return err
 	}
-	return s.checkContent(ctx, "k", "first")
+	return s.checkObjectContent(ctx, "k", "first")
 }
 
 // failingReader yields n bytes and then fails.
@@ -133,14 +133,14 @@ func (s suite) testFailingReaderStoresNothing(ctx context.Context) error {
 		if err := s.store.Put(ctx, s.prefixedKey(name), &failingReader{n, errors.New("broken on purpose")}); err == nil {
 			return fmt.Errorf("Put of a reader that failed after %d bytes succeeded", n)
 		}
-		if err := s.checkAbsent(ctx, name); err != nil {
+		if err := s.checkObjectAbsent(ctx, name); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
 	}
 	if err := s.putString(ctx, "broken-0", "whole"); err != nil {
 		return fmt.Errorf("after a failure: %w", err)
 	}
-	return s.checkContent(ctx, "broken-0", "whole")
+	return s.checkObjectContent(ctx, "broken-0", "whole")
 }
 
 // oneByteReader yields one byte or none per read, and the last byte together with io.EOF.
@@ -165,16 +165,16 @@ func (s suite) testShortReads(ctx context.Context) error {
 	if err := s.store.Put(ctx, s.prefixedKey("stutter"), &oneByteReader{rest: content}); err != nil {
 		return fmt.Errorf("Put: %w", err)
 	}
-	return s.checkContent(ctx, "stutter", content)
+	return s.checkObjectContent(ctx, "stutter", content)
 }
 
-// callbackReader yields n bytes, calls do once, and then yields another more bytes.
-type callbackReader struct {
+// zeroReaderWithCallback yields n bytes, calls do once, and then yields another more bytes.
+type zeroReaderWithCallback struct {
 	n, more int
 	do      func()
 }
 
-func (r *callbackReader) Read(p []byte) (int, error) {
+func (r *zeroReaderWithCallback) Read(p []byte) (int, error) {
 	if r.n == 0 && r.do != nil {
 		r.do()
 		r.do, r.n, r.more = nil, r.more, 0
@@ -192,12 +192,12 @@ func (s suite) testCancelDuringPut(ctx context.Context) error {
 	for _, n := range []int{0, 100, s.PartSize, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("middle-%d", n)
 		ended, end := context.WithCancel(ctx)
-		err := s.store.Put(ended, s.prefixedKey(name), &callbackReader{n: n, more: 1000, do: end})
+		err := s.store.Put(ended, s.prefixedKey(name), &zeroReaderWithCallback{n: n, more: 1000, do: end})
 		end()
 		if err := checkErrorKind(lifecycle.Canceled, fmt.Sprintf("Put that was canceled after %d bytes", n), err); err != nil {
 			return err
 		}
-		if err := s.checkAbsent(ctx, name); err != nil {
+		if err := s.checkObjectAbsent(ctx, name); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
 	}
@@ -208,11 +208,11 @@ func (s suite) testPartialObjectIsInvisible(ctx context.Context) error {
 	for _, n := range []int{100, 2*s.PartSize + 1} {
 		name := fmt.Sprintf("whole-%d", n)
 		var seen error
-		err := s.store.Put(ctx, s.prefixedKey(name), &callbackReader{n: n, more: 1000, do: func() { seen = s.checkAbsent(ctx, name) }})
+		err := s.store.Put(ctx, s.prefixedKey(name), &zeroReaderWithCallback{n: n, more: 1000, do: func() { seen = s.checkObjectAbsent(ctx, name) }})
 		if err := errors.Join(seen, err); err != nil {
 			return fmt.Errorf("after %d bytes: %w", n, err)
 		}
-		if err := s.checkContent(ctx, name, strings.Repeat("\x00", n+1000)); err != nil {
+		if err := s.checkObjectContent(ctx, name, strings.Repeat("\x00", n+1000)); err != nil {
 			return err
 		}
 	}
@@ -226,7 +226,7 @@ func (s suite) testCanceledContext(ctx context.Context) error {
 	if err := checkErrorKind(lifecycle.Canceled, "Put", err); err != nil {
 		return err
 	}
-	if err := s.checkAbsent(ctx, "late"); err != nil {
+	if err := s.checkObjectAbsent(ctx, "late"); err != nil {
 		return err
 	}
 	if err := s.putString(ctx, "late", "kept"); err != nil {
@@ -236,7 +236,7 @@ func (s suite) testCanceledContext(ctx context.Context) error {
 	if err := checkErrorKind(lifecycle.Canceled, "Delete", err); err != nil {
 		return err
 	}
-	return s.checkContent(ctx, "late", "kept")
+	return s.checkObjectContent(ctx, "late", "kept")
 }
 
 func (s suite) testConcurrentPuts(ctx context.Context) error {
@@ -274,11 +274,11 @@ func (s suite) checkOneConcurrentPutWins(ctx context.Context, prize string, n in
 	if winner < 0 {
 		return errors.New("none of the concurrent Puts succeeded")
 	}
-	return s.checkContent(ctx, prize, strings.Repeat(fmt.Sprint(winner), n))
+	return s.checkObjectContent(ctx, prize, strings.Repeat(fmt.Sprint(winner), n))
 }
 
 func (s suite) testMissingKey(ctx context.Context) error {
-	if err := s.checkAbsent(ctx, "absent"); err != nil {
+	if err := s.checkObjectAbsent(ctx, "absent"); err != nil {
 		return err
 	}
 	if err := s.store.Delete(ctx, s.prefixedKey("absent")); err != nil {
@@ -296,13 +296,13 @@ func (s suite) testPutAfterDelete(ctx context.Context) error {
 		if err := s.putString(ctx, "d/k", content); err != nil {
 			return err
 		}
-		if err := s.checkContent(ctx, "d/k", content); err != nil {
+		if err := s.checkObjectContent(ctx, "d/k", content); err != nil {
 			return err
 		}
 		if err := s.store.Delete(ctx, s.prefixedKey("d/k")); err != nil {
 			return fmt.Errorf("Delete: %w", err)
 		}
-		if err := s.checkAbsent(ctx, "d/k"); err != nil {
+		if err := s.checkObjectAbsent(ctx, "d/k"); err != nil {
 			return err
 		}
 	}
@@ -339,7 +339,7 @@ func (s suite) testKeysArePreserved(ctx context.Context) error {
 		return fmt.Errorf("List has %.200q, want %.200q", listed, names)
 	}
 	for _, name := range names {
-		if err := s.checkContent(ctx, name, "of "+name); err != nil {
+		if err := s.checkObjectContent(ctx, name, "of "+name); err != nil {
 			return err
 		}
 	}

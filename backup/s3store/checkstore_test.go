@@ -31,7 +31,7 @@ func TestCheckStore(t *testing.T) {
 			if tt.f != nil {
 				srv.injectFaults(tt.op, tt.f)
 			}
-			err := backup.CheckStore(t.Context(), s)
+			err := backup.CheckStoreRoundTrip(t.Context(), s)
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 			objects, uploads := srv.countObjectsAndUploads()
 			require.Equal(t, tt.left, objects+uploads)
@@ -49,5 +49,5 @@ func TestCheckStoreFindsDamage(t *testing.T) {
 			o.data[0] = '?'
 		}
 	})
-	requireKind(t, lifecycle.Unavailable, backup.CheckStore(t.Context(), s))
+	requireKind(t, lifecycle.Unavailable, backup.CheckStoreRoundTrip(t.Context(), s))
 }

@@ -23,7 +23,7 @@ func (s *Store) Delete(ctx context.Context, key string) error {
 }
 
 func (s *Store) deleteObject(ctx context.Context, full string) error {
-	_, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
+	_, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
 		return s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
 	})
 	if lifecycle.KindOf(err) == lifecycle.NotFound {

@@ -8,7 +8,7 @@
 //		HTTP:        &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: site}}},
 //		Credentials: vault, // answers for the name "s3"
 //	})
-//	if err := backup.CheckStore(ctx, store); err != nil {
+//	if err := backup.CheckStoreRoundTrip(ctx, store); err != nil {
 //		return err
 //	}
 //	m, err := backup.Create(ctx, store, prefix, info, write)

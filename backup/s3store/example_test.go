@@ -43,11 +43,11 @@ func ExampleNew() {
 	// notes/one.txt 5 <nil>
 }
 
-func ExampleStore_Sweep() {
+func ExampleStore_SweepStaleUploads() {
 	cfg, done := startExampleServer()
 	defer done()
 
-	n, err := s3store.New(cfg).Sweep(context.Background(), 24*time.Hour)
+	n, err := s3store.New(cfg).SweepStaleUploads(context.Background(), 24*time.Hour)
 	fmt.Println(n, err)
 	// Output: 0 <nil>
 }

@@ -28,7 +28,7 @@ func (s *Store) openObject(ctx context.Context, key string) (io.ReadCloser, erro
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetObjectOutput, error) {
+	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.GetObjectOutput, error) {
 		return s.client.GetObject(ctx, &s3.GetObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
 	})
 	if err != nil {

@@ -36,17 +36,17 @@ func (s *Store) listObjects(ctx context.Context, prefix string) ([]backup.Object
 	if !isValidKeyPrefix(prefix) {
 		return nil, nil
 	}
-	in := s3.ListObjectsV2Input{Bucket: &s.cfg.Bucket, Prefix: aws.String(s.addPrefix(prefix)), EncodingType: types.EncodingTypeUrl}
+	in := s3.ListObjectsV2Input{Bucket: &s.cfg.Bucket, Prefix: aws.String(s.addKeyPrefix(prefix)), EncodingType: types.EncodingTypeUrl}
 	var objects []backup.Object
 	for {
-		page, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
+		page, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.ListObjectsV2Output, error) {
 			return s.client.ListObjectsV2(ctx, &in)
 		})
 		if err != nil {
 			return nil, err
 		}
 		for _, o := range page.Contents {
-			if key, ok := s.stripPrefix(decodeListedKey(o.Key, page.EncodingType)); ok && strings.HasPrefix(key, prefix) {
+			if key, ok := s.stripKeyPrefix(decodeListedKey(o.Key, page.EncodingType)); ok && strings.HasPrefix(key, prefix) {
 				objects = append(objects, backup.Object{Key: key, Size: aws.ToInt64(o.Size), Modified: aws.ToTime(o.LastModified)})
 			}
 		}

@@ -41,7 +41,7 @@ func (s *Store) putMultipart(ctx context.Context, full string, first part, in *p
 }
 
 func (u *multipartUpload) createUpload(ctx context.Context) error {
-	out, err := s3client.Call(ctx, u.s.client, func(ctx context.Context) (*s3.CreateMultipartUploadOutput, error) {
+	out, err := s3client.CallWithKeyRefresh(ctx, u.s.client, func(ctx context.Context) (*s3.CreateMultipartUploadOutput, error) {
 		return u.s.client.CreateMultipartUpload(ctx, &s3.CreateMultipartUploadInput{
 			Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, ContentType: aws.String(contentType), Metadata: map[string]string{putIDMetadataKey: u.putID},
 		})
@@ -84,7 +84,7 @@ func (u *multipartUpload) sendParts(ctx context.Context, p part) error {
 
 func (u *multipartUpload) sendPart(ctx context.Context, p part) error {
 	md5 := u.s.optionalContentMD5(p.data)
-	out, err := s3client.Call(ctx, u.s.client, func(ctx context.Context) (*s3.UploadPartOutput, error) {
+	out, err := s3client.CallWithKeyRefresh(ctx, u.s.client, func(ctx context.Context) (*s3.UploadPartOutput, error) {
 		return u.s.client.UploadPart(ctx, &s3.UploadPartInput{
 			Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, PartNumber: &p.number,
 			Body: bytes.NewReader(p.data), ContentLength: aws.Int64(int64(len(p.data))), ContentMD5: md5,
@@ -105,8 +105,8 @@ func (u *multipartUpload) sendPart(ctx context.Context, p part) error {
 // completeUpload makes an object of the parts, unless the key exists.
 func (u *multipartUpload) completeUpload(ctx context.Context) error {
 	slices.SortFunc(u.done, func(a, b types.CompletedPart) int { return cmp.Compare(*a.PartNumber, *b.PartNumber) })
-	err := tryIfNoneMatch(func(none *string) error {
-		_, err := s3client.Call(ctx, u.s.client, func(ctx context.Context) (*s3.CompleteMultipartUploadOutput, error) {
+	err := withIfNoneMatchFallback(func(none *string) error {
+		_, err := s3client.CallWithKeyRefresh(ctx, u.s.client, func(ctx context.Context) (*s3.CompleteMultipartUploadOutput, error) {
 			return u.s.client.CompleteMultipartUpload(ctx, &s3.CompleteMultipartUploadInput{
 				Bucket: &u.s.cfg.Bucket, Key: &u.fullKey, UploadId: &u.id, IfNoneMatch: none,
 				MultipartUpload: &types.CompletedMultipartUpload{Parts: u.done},
@@ -119,7 +119,7 @@ func (u *multipartUpload) completeUpload(ctx context.Context) error {
 	}
 	// Abort the upload first, so that the result of the check is final.
 	err = u.abortAfterError(ctx, err)
-	return u.s.resolveFailedPut(ctx, u.fullKey, u.putID, err)
+	return u.s.checkStoredDespiteError(ctx, u.fullKey, u.putID, err)
 }
 
 // abortAfterError aborts the upload, and returns err, extended by a failure to abort.
@@ -128,17 +128,17 @@ func (u *multipartUpload) abortAfterError(ctx context.Context, err error) error 
 	defer cancel()
 	if left := u.s.abortUpload(ctx, u.fullKey, u.id); left != nil {
 		return lifecycle.KindOf(err).Errorf("%w; the upload could not be aborted either: %v; "+
-			"its parts take space until s3store.Store.Sweep or a rule of the bucket removes them", err, left)
+			"its parts take space until s3store.Store.SweepStaleUploads or a rule of the bucket removes them", err, left)
 	}
 	return err
 }
 
 // abortUpload removes an upload and its parts. A missing upload is no error.
 func (s *Store) abortUpload(ctx context.Context, full, id string) error {
-	_, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.AbortMultipartUploadOutput, error) {
+	_, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.AbortMultipartUploadOutput, error) {
 		return s.client.AbortMultipartUpload(ctx, &s3.AbortMultipartUploadInput{Bucket: &s.cfg.Bucket, Key: &full, UploadId: &id})
 	})
-	if s3client.Code(err) == "NoSuchUpload" || lifecycle.KindOf(err) == lifecycle.NotFound {
+	if s3client.ErrorCode(err) == "NoSuchUpload" || lifecycle.KindOf(err) == lifecycle.NotFound {
 		return nil
 	}
 	return err

@@ -17,10 +17,10 @@ import (
 
 const bucketCheckInterval = 10 * time.Minute
 
-// prepareBucket checks the bucket before the first Put into a top-level folder, and again every ten minutes.
-// A public bucket is refused, because backups contain keys and tokens. prepareBucket also removes uploads
+// checkPrivateAndSweepUploads checks the bucket before the first Put into a top-level folder, and again every ten minutes.
+// A public bucket is refused, because backups contain keys and tokens. checkPrivateAndSweepUploads also removes uploads
 // of killed processes, which take space but appear in no listing.
-func (s *Store) prepareBucket(ctx context.Context, key string) error {
+func (s *Store) checkPrivateAndSweepUploads(ctx context.Context, key string) error {
 	folder := key[:strings.IndexByte(key, '/')+1]
 	s.checked.Lock()
 	maps.DeleteFunc(s.checked.at, func(_ string, at time.Time) bool { return time.Since(at) >= bucketCheckInterval })
@@ -29,7 +29,7 @@ func (s *Store) prepareBucket(ctx context.Context, key string) error {
 	if recent {
 		return nil
 	}
-	if err := s.checkPrivate(ctx, key); err != nil {
+	if err := s.checkBucketNotPublic(ctx, key); err != nil {
 		return err
 	}
 	brief, cancel := context.WithTimeout(ctx, 30*time.Second)
@@ -46,14 +46,14 @@ func (s *Store) newPublicBucketError(why string) error {
 		s.cfg.Bucket, why)
 }
 
-// checkPrivate refuses a bucket in which anybody could read key. An unsigned read decides, because
+// checkBucketNotPublic refuses a bucket in which anybody could read key. An unsigned read decides, because
 // servers misjudge their own policies: Ceph RGW 16 calls a policy for one user public, and stores
 // RestrictPublicBuckets without obeying it. The server's judgment counts only if the read is
 // inconclusive. The ACL shows what no unsigned read can: grants to every account of the service.
-func (s *Store) checkPrivate(ctx context.Context, key string) error {
+func (s *Store) checkBucketNotPublic(ctx context.Context, key string) error {
 	block, err := s.getPublicAccessBlock(ctx)
 	if err == nil && !aws.ToBool(block.IgnorePublicAcls) {
-		err = s.checkACL(ctx)
+		err = s.checkACLNotPublic(ctx)
 	}
 	if err != nil {
 		return err
@@ -61,7 +61,7 @@ func (s *Store) checkPrivate(ctx context.Context, key string) error {
 	if denied, err := s.probeUnsignedRead(ctx, key); denied || err != nil {
 		return err
 	}
-	return s.checkPolicy(ctx)
+	return s.checkPolicyNotPublic(ctx)
 }
 
 // probeName begins the name of a probe. backup.CheckKey refuses the "~", so no listing shows a
@@ -73,14 +73,14 @@ const probeName = "public-access-probe~"
 // The result is inconclusive (false, nil) if the probe may not be written, or if the server does
 // not find the bucket without credentials, as for a tenant of RGW.
 func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool, err error) {
-	probe := s.addPrefix(key[:strings.LastIndexByte(key, '/')+1] + probeName + rand.Text())
+	probe := s.addKeyPrefix(key[:strings.LastIndexByte(key, '/')+1] + probeName + rand.Text())
 	if len(probe) > maxKeyLen {
 		return false, nil
 	}
 	defer func() {
 		ctx, cancel := newCleanupContext(ctx)
 		defer cancel()
-		_, _ = s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
+		_, _ = s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.DeleteObjectOutput, error) {
 			return s.client.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &s.cfg.Bucket, Key: &probe})
 		})
 	}()
@@ -99,7 +99,7 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 		_ = out.Body.Close()
 		return false, s.newPublicBucketError("an object could be read without credentials")
 	}
-	err = s3client.Classify(ctx, err)
+	err = s3client.ClassifyError(ctx, err)
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.Unauthenticated:
 		return true, nil
@@ -109,24 +109,24 @@ func (s *Store) probeUnsignedRead(ctx context.Context, key string) (denied bool,
 	return false, err
 }
 
-// isQueryUnsupported reports whether an error means that the server does not support or permit the query, and
+// isUnsupportedOrDenied reports whether an error means that the server does not support or permit the query, and
 // not that the server is failing.
-func isQueryUnsupported(err error) bool {
+func isUnsupportedOrDenied(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Denied, lifecycle.NotFound, lifecycle.Conflict:
 		return true
 	case lifecycle.Invalid: // MethodNotAllowed or NotImplemented, but not a missing or moved bucket
-		return s3client.Status(err) >= 400 && !s3client.IsKnownCode(s3client.Code(err))
+		return s3client.HTTPStatusOf(err) >= 400 && !s3client.IsKnownErrorCode(s3client.ErrorCode(err))
 	}
-	return s3client.Status(err) == 200 // the server ignored the query and answered another one
+	return s3client.HTTPStatusOf(err) == 200 // the server ignored the query and answered another one
 }
 
 func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlockConfiguration, error) {
-	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetPublicAccessBlockOutput, error) {
+	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.GetPublicAccessBlockOutput, error) {
 		return s.client.GetPublicAccessBlock(ctx, &s3.GetPublicAccessBlockInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
-	case err != nil && isQueryUnsupported(err):
+	case err != nil && isUnsupportedOrDenied(err):
 		return types.PublicAccessBlockConfiguration{}, nil
 	case err != nil || out.PublicAccessBlockConfiguration == nil:
 		return types.PublicAccessBlockConfiguration{}, err
@@ -134,12 +134,12 @@ func (s *Store) getPublicAccessBlock(ctx context.Context) (types.PublicAccessBlo
 	return *out.PublicAccessBlockConfiguration, nil
 }
 
-func (s *Store) checkPolicy(ctx context.Context) error {
-	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetBucketPolicyStatusOutput, error) {
+func (s *Store) checkPolicyNotPublic(ctx context.Context) error {
+	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.GetBucketPolicyStatusOutput, error) {
 		return s.client.GetBucketPolicyStatus(ctx, &s3.GetBucketPolicyStatusInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
-	case s3client.Code(err) == "NoSuchBucketPolicy", err != nil && isQueryUnsupported(err):
+	case s3client.ErrorCode(err) == "NoSuchBucketPolicy", err != nil && isUnsupportedOrDenied(err):
 		return nil
 	case err == nil && out.PolicyStatus != nil && aws.ToBool(out.PolicyStatus.IsPublic):
 		return s.newPublicBucketError("by its policy")
@@ -147,12 +147,12 @@ func (s *Store) checkPolicy(ctx context.Context) error {
 	return err
 }
 
-func (s *Store) checkACL(ctx context.Context) error {
-	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.GetBucketAclOutput, error) {
+func (s *Store) checkACLNotPublic(ctx context.Context) error {
+	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.GetBucketAclOutput, error) {
 		return s.client.GetBucketAcl(ctx, &s3.GetBucketAclInput{Bucket: &s.cfg.Bucket})
 	})
 	switch {
-	case err != nil && isQueryUnsupported(err):
+	case err != nil && isUnsupportedOrDenied(err):
 		return nil
 	case err != nil:
 		return err

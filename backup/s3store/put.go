@@ -38,7 +38,7 @@ func (s *Store) putObject(ctx context.Context, key string, r io.Reader) error {
 	if err := ctx.Err(); err != nil {
 		return newNotStoredError(err)
 	}
-	if err := s.prepareBucket(ctx, key); err != nil {
+	if err := s.checkPrivateAndSweepUploads(ctx, key); err != nil {
 		return err
 	}
 	if err := s.checkKeyUnused(ctx, full); err != nil {
@@ -64,7 +64,7 @@ const putIDMetadataKey = "lifecycle-put"
 
 // readPutID returns an object's marker, or a NotFound error.
 func (s *Store) readPutID(ctx context.Context, full string) (string, error) {
-	out, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
+	out, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.HeadObjectOutput, error) {
 		return s.client.HeadObject(ctx, &s3.HeadObjectInput{Bucket: &s.cfg.Bucket, Key: &full})
 	})
 	if err != nil {
@@ -92,13 +92,13 @@ func (s *Store) putSinglePart(ctx context.Context, full string, data []byte) err
 	if err == nil {
 		return nil
 	}
-	return s.resolveFailedPut(ctx, full, mark, err)
+	return s.checkStoredDespiteError(ctx, full, mark, err)
 }
 
 // putIfAbsent stores an object in one request, unless the key exists.
 func (s *Store) putIfAbsent(ctx context.Context, full string, data []byte, mark string) error {
-	return tryIfNoneMatch(func(none *string) error {
-		_, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.PutObjectOutput, error) {
+	return withIfNoneMatchFallback(func(none *string) error {
+		_, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.PutObjectOutput, error) {
 			return s.client.PutObject(ctx, &s3.PutObjectInput{
 				Bucket: &s.cfg.Bucket, Key: &full, Body: bytes.NewReader(data), ContentMD5: s.optionalContentMD5(data),
 				ContentLength: aws.Int64(int64(len(data))), ContentType: aws.String(contentType),
@@ -125,19 +125,19 @@ func contentMD5(data []byte) *string {
 	return aws.String(base64.StdEncoding.EncodeToString(sum[:]))
 }
 
-// tryIfNoneMatch makes a request with If-None-Match, and repeats it without if the server refuses the header. The result is not
+// withIfNoneMatchFallback makes a request with If-None-Match, and repeats it without if the server refuses the header. The result is not
 // remembered, because a server may support the header for objects but not for uploads.
-func tryIfNoneMatch(request func(ifNoneMatch *string) error) error {
+func withIfNoneMatchFallback(request func(ifNoneMatch *string) error) error {
 	err := request(aws.String("*"))
-	if s3client.Code(err) == "NotImplemented" {
+	if s3client.ErrorCode(err) == "NotImplemented" {
 		err = request(nil)
 	}
 	return err
 }
 
-// resolveFailedPut finds out whether an object was stored although the request failed. The answer may have been lost, and a retry refused
-// because the object existed by then. resolveFailedPut reads the object's marker, and does not send the object again (I9).
-func (s *Store) resolveFailedPut(ctx context.Context, full, mark string, err error) error {
+// checkStoredDespiteError finds out whether an object was stored although the request failed. The answer may have been lost, and a retry refused
+// because the object existed by then. checkStoredDespiteError reads the object's marker, and does not send the object again (I9).
+func (s *Store) checkStoredDespiteError(ctx context.Context, full, mark string, err error) error {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Unauthenticated, lifecycle.Denied, lifecycle.NotFound:
 		return err // the server rejected the request before storing anything

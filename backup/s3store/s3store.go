@@ -131,7 +131,7 @@ func (s *Store) validatedFullKey(key string) (string, error) {
 	if err := backup.CheckKey(key); err != nil {
 		return "", err
 	}
-	full := s.addPrefix(key)
+	full := s.addKeyPrefix(key)
 	if len(full) > maxKeyLen {
 		return "", lifecycle.Invalid.Errorf("%.100q and the prefix %s are longer than %d bytes together",
 			key, s.cfg.Prefix, maxKeyLen)
@@ -139,16 +139,16 @@ func (s *Store) validatedFullKey(key string) (string, error) {
 	return full, nil
 }
 
-// addPrefix adds Config.Prefix to the beginning of a key.
-func (s *Store) addPrefix(key string) string {
+// addKeyPrefix adds Config.Prefix to the beginning of a key.
+func (s *Store) addKeyPrefix(key string) string {
 	if s.cfg.Prefix == "" {
 		return key
 	}
 	return s.cfg.Prefix + "/" + key
 }
 
-// stripPrefix removes Config.Prefix from a full key.
-func (s *Store) stripPrefix(full string) (string, bool) {
+// stripKeyPrefix removes Config.Prefix from a full key.
+func (s *Store) stripKeyPrefix(full string) (string, bool) {
 	key, ok := full, true
 	if s.cfg.Prefix != "" {
 		key, ok = strings.CutPrefix(full, s.cfg.Prefix+"/")

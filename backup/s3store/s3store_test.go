@@ -171,7 +171,7 @@ func TestBadConfig(t *testing.T) {
 		requireKind(t, lifecycle.Invalid, err)
 		requireKind(t, lifecycle.Invalid, s.Put(t.Context(), "k", strings.NewReader("")))
 		requireKind(t, lifecycle.Invalid, s.Delete(t.Context(), "k"))
-		_, err = s.Sweep(t.Context(), time.Hour)
+		_, err = s.SweepStaleUploads(t.Context(), time.Hour)
 		requireKind(t, lifecycle.Invalid, err)
 	}
 	cfg := good
@@ -550,7 +550,7 @@ func TestWhoCanReadABucketOfRGW(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, _ := newStoreAndServer(t, tt.d)
-			_ = backup.CheckStore(t.Context(), s) // its verdict is about its own folder
+			_ = backup.CheckStoreRoundTrip(t.Context(), s) // its verdict is about its own folder
 			err := s.Put(t.Context(), "a/b", strings.NewReader("secret"))
 			require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 		})
@@ -582,17 +582,17 @@ func TestSweep(t *testing.T) {
 			srv.uploads["other-"+id] = &pendingUpload{key: "other/k" + id, began: now.Add(-25 * time.Hour)}
 			srv.uploads["near-"+id] = &pendingUpload{key: strings.TrimSuffix(mine, "/") + "x/k" + id, began: now.Add(-25 * time.Hour)}
 		}
-		n, err := s.Sweep(t.Context(), 24*time.Hour)
+		n, err := s.SweepStaleUploads(t.Context(), 24*time.Hour)
 		require.NoError(t, err)
 		require.Equal(t, 10, n)
 		require.Len(t, srv.uploads, 30)
 		for id := range srv.uploads {
 			require.NotContains(t, id, "old")
 		}
-		_, err = s.Sweep(t.Context(), 0)
+		_, err = s.SweepStaleUploads(t.Context(), 0)
 		requireKind(t, lifecycle.Invalid, err)
 		srv.injectFaults("AbortMultipartUpload", errorResponseFault(403, "AccessDenied"))
-		n, err = s.Sweep(t.Context(), time.Hour)
+		n, err = s.SweepStaleUploads(t.Context(), time.Hour)
 		requireKind(t, lifecycle.Denied, err)
 		require.Equal(t, 9, n)
 	}

@@ -21,12 +21,12 @@ const defaultSweepPrefix = "ncn-backups"
 // abandonedAge is the age at which Put treats an upload as abandoned by a killed process.
 const abandonedAge = 24 * time.Hour
 
-// Sweep aborts multipart uploads of killed processes, and returns their number. It aborts uploads that began more than olderThan
+// SweepStaleUploads aborts multipart uploads of killed processes, and returns their number. It aborts uploads that began more than olderThan
 // ago, by the server's clock: choose more than the longest upload takes. Only uploads under Config.Prefix are aborted, or under
 // "ncn-backups/" if the prefix is empty. Put does the same for uploads older than a day.
 //
 // On MinIO, Sweep finds no uploads, because MinIO lists uploads only by their exact key. MinIO removes old uploads itself.
-func (s *Store) Sweep(ctx context.Context, olderThan time.Duration) (int, error) {
+func (s *Store) SweepStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {
 	n, err := s.abortStaleUploads(ctx, olderThan)
 	return n, lifecycle.WrapOp(err, "s3store.Sweep")
 }
@@ -38,7 +38,7 @@ func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) 
 	if olderThan <= 0 {
 		return 0, lifecycle.Invalid.Errorf("uploads older than %s would include running ones: give a positive age", olderThan)
 	}
-	uploads, now, err := s.listUploads(ctx)
+	uploads, now, err := s.listMultipartUploads(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -61,17 +61,17 @@ func (s *Store) abortStaleUploads(ctx context.Context, olderThan time.Duration) 
 	return n, nil
 }
 
-// listUploads lists our uploads, and returns the server's time.
-func (s *Store) listUploads(ctx context.Context) ([]types.MultipartUpload, time.Time, error) {
+// listMultipartUploads lists our uploads, and returns the server's time.
+func (s *Store) listMultipartUploads(ctx context.Context) ([]types.MultipartUpload, time.Time, error) {
 	now := time.Now()
-	prefix := s.addPrefix("")
+	prefix := s.addKeyPrefix("")
 	if prefix == "" {
 		prefix = defaultSweepPrefix + "/"
 	}
 	in := s3.ListMultipartUploadsInput{Bucket: &s.cfg.Bucket, Prefix: &prefix, EncodingType: types.EncodingTypeUrl}
 	var all []types.MultipartUpload
 	for {
-		page, err := s3client.Call(ctx, s.client, func(ctx context.Context) (*s3.ListMultipartUploadsOutput, error) {
+		page, err := s3client.CallWithKeyRefresh(ctx, s.client, func(ctx context.Context) (*s3.ListMultipartUploadsOutput, error) {
 			return s.client.ListMultipartUploads(ctx, &in)
 		})
 		if err != nil {
@@ -82,7 +82,7 @@ func (s *Store) listUploads(ctx context.Context) ([]types.MultipartUpload, time.
 		}
 		for _, u := range page.Uploads {
 			full := decodeListedKey(u.Key, page.EncodingType)
-			if _, ok := s.stripPrefix(full); ok && strings.HasPrefix(full, prefix) {
+			if _, ok := s.stripKeyPrefix(full); ok && strings.HasPrefix(full, prefix) {
 				u.Key = &full
 				all = append(all, u)
 			}

@@ -44,7 +44,7 @@ func (web WebIdentity) exchangeToken(ctx context.Context, client *sts.Client, fr
 		RoleArn: &web.RoleARN, RoleSessionName: &session, WebIdentityToken: &text,
 	})
 	if err != nil {
-		err = s3client.Classify(ctx, err, text)
+		err = s3client.ClassifyError(ctx, err, text)
 		return aws.Credentials{}, lifecycle.KindOf(err).Errorf("the role %s: %w", web.RoleARN, err)
 	}
 	c := out.Credentials

@@ -35,7 +35,7 @@ func RunContent(tb TB, open func(tb TB) ContentHarness) {
 		keeper bool
 		run    func(contentSuite) error
 	}{
-		{"Open returns the content that was put", false, contentSuite.testRoundTrip},
+		{"Open returns the content that was put", false, contentSuite.testPutThenOpen},
 		{"Body supports Seek", false, contentSuite.testSeek},
 		{"two files are open at once", false, contentSuite.testTwoOpenFiles},
 		{"a missing file is NotFound", false, contentSuite.testMissingFiles},
@@ -98,7 +98,7 @@ func (s contentSuite) readFile(name string) (content, version string, err error)
 	return string(data), f.Version, nil
 }
 
-func (s contentSuite) checkContent(name, want string) error {
+func (s contentSuite) checkFileContent(name, want string) error {
 	got, _, err := s.readFile(name)
 	if err == nil && got != want {
 		err = fmt.Errorf("%s holds %.100q, want %.100q", name, got, want)
@@ -106,8 +106,8 @@ func (s contentSuite) checkContent(name, want string) error {
 	return err
 }
 
-// checkMissing returns an error unless Open reports name as NotFound.
-func (s contentSuite) checkMissing(name string) error {
+// checkOpenIsNotFound returns an error unless Open reports name as NotFound.
+func (s contentSuite) checkOpenIsNotFound(name string) error {
 	f, err := s.Content.Open(s.ctx, name)
 	if err == nil {
 		return errors.Join(fmt.Errorf("Open %q: no error", name), f.Body.Close())
@@ -122,7 +122,7 @@ func checkNotFoundError(what string, err error) error {
 	return nil
 }
 
-func (s contentSuite) testRoundTrip() error {
+func (s contentSuite) testPutThenOpen() error {
 	files := map[string]string{
 		"kickstarts/empty": "", "kickstarts/a.ks": "text\n", "ignition/x86_64/ignition": "\x00\xff\r\n\x00",
 		"clientpkgs/rpm/libstdc++-12.2-1.x86_64.rpm": strings.Repeat("0123456789abcdef", 1<<16), // more than caches hold
@@ -132,7 +132,7 @@ func (s contentSuite) testRoundTrip() error {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if err := s.checkContent(name, files[name]); err != nil {
+		if err := s.checkFileContent(name, files[name]); err != nil {
 			return err
 		}
 	}
@@ -194,7 +194,7 @@ func (s contentSuite) testTwoOpenFiles() error {
 		return err
 	}
 	defer a.Body.Close()
-	if err := s.checkContent("install/b", "second"); err != nil {
+	if err := s.checkFileContent("install/b", "second"); err != nil {
 		return err
 	}
 	data, err := io.ReadAll(a.Body)
@@ -209,7 +209,7 @@ func (s contentSuite) testMissingFiles() error {
 		return err
 	}
 	for _, name := range []string{"kickstarts/b.ks", "kickstarts", "kickstarts/a.ks/b", "kickstarts/a", "none/a.ks", "KICKSTARTS/a.ks", "a.ks"} {
-		if err := s.checkMissing(name); err != nil {
+		if err := s.checkOpenIsNotFound(name); err != nil {
 			return err
 		}
 	}
@@ -220,15 +220,15 @@ func (s contentSuite) testInvalidNames() error {
 	if err := s.putFiles(map[string]string{"kickstarts/a.ks": "text"}); err != nil {
 		return err
 	}
-	for _, name := range invalidNames() {
-		if err := s.checkMissing(name); err != nil {
+	for _, name := range invalidFileNames() {
+		if err := s.checkOpenIsNotFound(name); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func invalidNames() []string {
+func invalidFileNames() []string {
 	return []string{
 		"", ".", "..", "/", "/kickstarts/a.ks", "kickstarts/a.ks/", "kickstarts//a.ks", "./kickstarts/a.ks", "kickstarts/./a.ks",
 		"kickstarts/../kickstarts/a.ks", "../kickstarts/a.ks", "kickstarts/a.ks\x00", "\x00", "kickstarts/\xff", "kickstarts/" + strings.Repeat("x", 5000),
@@ -265,7 +265,7 @@ func (s contentSuite) waitForListing(dir string, want ...string) error {
 
 // waitForContent waits until the file has the wanted content.
 func (s contentSuite) waitForContent(name, want string) error {
-	return s.retryUntilTimeout(func() error { return s.checkContent(name, want) })
+	return s.retryUntilTimeout(func() error { return s.checkFileContent(name, want) })
 }
 
 func (s contentSuite) retryUntilTimeout(check func() error) error {
@@ -368,7 +368,7 @@ func (s contentSuite) testStoreKeepsExistingFile() error {
 	if err := s.storeFile(name, newStringWriterFunc("another")); err != nil {
 		return fmt.Errorf("Store of an existing file: %w", err)
 	}
-	return errors.Join(s.checkContent(name, "the owner's"), s.waitForListing("clientpkgs/tar", "a.tar.gz"))
+	return errors.Join(s.checkFileContent(name, "the owner's"), s.waitForListing("clientpkgs/tar", "a.tar.gz"))
 }
 
 func (s contentSuite) testStoreKeepsConcurrentFile() error {
@@ -389,7 +389,7 @@ func (s contentSuite) testStoreIsAtomic() error {
 		if _, err := io.WriteString(w, half); err != nil {
 			return err
 		}
-		if err := s.checkMissing(name); err != nil {
+		if err := s.checkOpenIsNotFound(name); err != nil {
 			return fmt.Errorf("half-way: %w", err)
 		}
 		names, err := s.Content.List(s.ctx, "clientpkgs/tar")
@@ -415,7 +415,7 @@ func (s contentSuite) testFailedStoreLeavesNoFile() error {
 	if !errors.Is(err, bad) || lifecycle.KindOf(err) != lifecycle.Invalid {
 		return fmt.Errorf("want the error of write with its kind, got %v", err)
 	}
-	if err := errors.Join(s.checkMissing(name), s.waitForListing("clientpkgs/tar")); err != nil {
+	if err := errors.Join(s.checkOpenIsNotFound(name), s.waitForListing("clientpkgs/tar")); err != nil {
 		return err
 	}
 	if err := s.storeFile(name, newStringWriterFunc("good")); err != nil {
@@ -449,7 +449,7 @@ func (s contentSuite) testConcurrentStores() error {
 }
 
 func (s contentSuite) testStoreRejectsInvalidNames() error {
-	for _, name := range invalidNames() {
+	for _, name := range invalidFileNames() {
 		if err := s.storeFile(name, newStringWriterFunc("x")); err == nil {
 			return fmt.Errorf("Store %q: no error", name)
 		}

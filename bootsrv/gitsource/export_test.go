@@ -4,7 +4,7 @@ import "io"
 
 // ParseLocation returns the parts of a URL.
 func ParseLocation(url string) (repo, file, ref string, ok bool) {
-	l, err := parseLocation(url)
+	l, err := parseGitFileURL(url)
 	return l.repo, l.file, l.ref, err == nil
 }
 

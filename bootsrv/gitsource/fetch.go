@@ -41,7 +41,7 @@ func (s *Source) fetchFile(ctx context.Context, url string, limit int64) (string
 	if limit <= 0 {
 		return "", nil, invalidErrorf("the limit is %d bytes: want more than 0", limit)
 	}
-	at, err := parseLocation(url)
+	at, err := parseGitFileURL(url)
 	if err != nil {
 		return "", nil, err
 	}
@@ -53,7 +53,7 @@ func (s *Source) fetchFile(ctx context.Context, url string, limit int64) (string
 	case <-ctx.Done():
 		return "", nil, lifecycle.KindOf(ctx.Err()).Errorf("other fetches took too long: %w", ctx.Err())
 	}
-	data, err := s.readFile(ctx, at, limit)
+	data, err := s.fetchCommitAndReadFile(ctx, at, limit)
 	if err != nil {
 		return "", nil, wrapFetchError(ctx, at, err)
 	}
@@ -69,8 +69,8 @@ type uploadPackConn interface {
 	close()
 }
 
-func (s *Source) readFile(ctx context.Context, at location, limit int64) ([]byte, error) {
-	w, err := s.openConn(ctx, at)
+func (s *Source) fetchCommitAndReadFile(ctx context.Context, at gitFileURL, limit int64) ([]byte, error) {
+	w, err := s.openUploadPackConn(ctx, at)
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ func (s *Source) readFile(ctx context.Context, at location, limit int64) ([]byte
 	if err != nil {
 		return nil, err
 	}
-	return found.readFile(want, at.file, limit)
+	return found.readFileAtCommit(want, at.file, limit)
 }
 
 func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, error) {
@@ -97,7 +97,7 @@ func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, 
 	}
 	in := &limitedReader{r: r, left: maxRefsBytes, what: "its list of branches and tags"}
 	adv := packp.NewAdvRefs()
-	err = in.classifyError(adv.Decode(in))
+	err = in.classifyDecodeError(adv.Decode(in))
 	if errors.Is(err, packp.ErrEmptyAdvRefs) || err == nil && adv.IsEmpty() {
 		return nil, lifecycle.NotFound.Errorf("the repository is empty")
 	}
@@ -105,7 +105,7 @@ func readAdvertisedRefs(ctx context.Context, w uploadPackConn) (*packp.AdvRefs, 
 }
 
 // resolveRef returns the object that a ref names. A ref is only compared with the names in the server's list.
-func resolveRef(adv *packp.AdvRefs, at location) (plumbing.Hash, error) {
+func resolveRef(adv *packp.AdvRefs, at gitFileURL) (plumbing.Hash, error) {
 	if at.ref == "" {
 		if adv.Head == nil {
 			return plumbing.ZeroHash, lifecycle.NotFound.Errorf("the repository's HEAD names no branch: add ?ref= to the URL")
@@ -157,11 +157,11 @@ func (s *Source) fetchCommit(ctx context.Context, w uploadPackConn, adv *packp.A
 	}
 	in := &limitedReader{r: r, left: s.cfg.MaxPackBytes, what: "the commit with all its files"}
 	resp := packp.NewUploadPackResponse(req)
-	if err := in.classifyError(resp.Decode(io.NopCloser(in))); err != nil {
+	if err := in.classifyDecodeError(resp.Decode(io.NopCloser(in))); err != nil {
 		return nil, err
 	}
 	found, err := readPack(resp, s.cfg.MaxObjects, s.cfg.MaxUnpackedBytes)
-	return found, in.classifyError(err)
+	return found, in.classifyDecodeError(err)
 }
 
 // limitedReader limits the length of a server's answer. The error is kept in limitErr, because decoders do not pass it on.
@@ -184,8 +184,8 @@ func (c *limitedReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// classifyError returns the cause of a decoder's error err.
-func (c *limitedReader) classifyError(err error) error {
+// classifyDecodeError returns the cause of a decoder's error err.
+func (c *limitedReader) classifyDecodeError(err error) error {
 	var told *pktline.ErrorLine
 	switch {
 	case c.limitErr != nil:
@@ -199,7 +199,7 @@ func (c *limitedReader) classifyError(err error) error {
 }
 
 // wrapFetchError returns err with a kind and the name of the repository.
-func wrapFetchError(ctx context.Context, at location, err error) error {
+func wrapFetchError(ctx context.Context, at gitFileURL, err error) error {
 	kind := lifecycle.KindOf(err)
 	switch {
 	case ctx.Err() != nil:

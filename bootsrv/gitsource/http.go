@@ -19,8 +19,8 @@ type httpConn struct {
 	bodies []io.Closer
 }
 
-func (s *Source) openConn(ctx context.Context, at location) (uploadPackConn, error) {
-	if err := s.cfg.Egress.Check(at.host); err != nil {
+func (s *Source) openUploadPackConn(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
+	if err := s.cfg.Egress.CheckHostAllowed(at.host); err != nil {
 		return nil, err
 	}
 	switch {
@@ -41,7 +41,7 @@ func (s *Source) openConn(ctx context.Context, at location) (uploadPackConn, err
 	return w, nil
 }
 
-func hostPort(at location, port string) string {
+func hostPort(at gitFileURL, port string) string {
 	if at.port != "" {
 		port = at.port
 	}
@@ -84,7 +84,7 @@ func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []
 		return nil, classifyNetworkError(err)
 	}
 	w.bodies = append(w.bodies, resp.Body)
-	if err := checkStatus(resp); err != nil {
+	if err := checkHTTPStatusOK(resp); err != nil {
 		return nil, err
 	}
 	if got := resp.Header.Get("Content-Type"); got != "application/x-"+uploadPackService+"-"+answer {
@@ -93,7 +93,7 @@ func (w *httpConn) sendRequest(ctx context.Context, method, path string, body []
 	return resp.Body, nil
 }
 
-func checkStatus(resp *http.Response) error {
+func checkHTTPStatusOK(resp *http.Response) error {
 	said := func(kind lifecycle.Kind, advice string) error {
 		return kind.Errorf("the server answered %d: %s", resp.StatusCode, advice)
 	}

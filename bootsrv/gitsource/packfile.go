@@ -69,7 +69,7 @@ func (o *objectStore) readNextObject(in *packfile.Scanner) error {
 	if err != nil {
 		return err
 	}
-	if err := o.chargeBudget(h.Length); err != nil {
+	if err := o.chargeUnpackedBytes(h.Length); err != nil {
 		return err
 	}
 	var content bytes.Buffer
@@ -82,7 +82,7 @@ func (o *objectStore) readNextObject(in *packfile.Scanner) error {
 	}
 	switch h.Type {
 	case plumbing.CommitObject, plumbing.TreeObject, plumbing.BlobObject, plumbing.TagObject:
-		return o.addObject(h.Offset, &object{h.Type, content.Bytes()})
+		return o.addAndResolveDeltas(h.Offset, &object{h.Type, content.Bytes()})
 	case plumbing.OFSDeltaObject:
 		return o.applyOrDeferDelta(o.byOffset[h.OffsetReference], delta{h.Offset, content.Bytes()}, func(d delta) {
 			o.pendingByOffset[h.OffsetReference] = append(o.pendingByOffset[h.OffsetReference], d)
@@ -95,7 +95,7 @@ func (o *objectStore) readNextObject(in *packfile.Scanner) error {
 	return corruptPackErrorf("an object is of type %d", h.Type)
 }
 
-func (o *objectStore) chargeBudget(n int64) error {
+func (o *objectStore) chargeUnpackedBytes(n int64) error {
 	if n < 0 || n > o.budget {
 		return lifecycle.Unavailable.Errorf("the commit unpacks to too many bytes: use a smaller repository, " +
 			"or raise Config.MaxUnpackedBytes")
@@ -114,7 +114,7 @@ func (o *objectStore) applyOrDeferDelta(base *object, d delta, wait func(delta))
 	if err != nil {
 		return err
 	}
-	return o.addObject(d.at, made)
+	return o.addAndResolveDeltas(d.at, made)
 }
 
 func (o *objectStore) applyDelta(base *object, d delta) (*object, error) {
@@ -124,9 +124,9 @@ func (o *objectStore) applyDelta(base *object, d delta) (*object, error) {
 	}
 	to, n := binary.Uvarint(d.data[n:])
 	if n <= 0 || to > uint64(o.budget) {
-		return nil, o.chargeBudget(-1)
+		return nil, o.chargeUnpackedBytes(-1)
 	}
-	if err := o.chargeBudget(int64(to)); err != nil {
+	if err := o.chargeUnpackedBytes(int64(to)); err != nil {
 		return nil, err
 	}
 	data, err := packfile.PatchDelta(base.data, d.data)
@@ -136,9 +136,9 @@ func (o *objectStore) applyDelta(base *object, d delta) (*object, error) {
 	return &object{base.kind, data}, nil
 }
 
-// addObject stores an object, and applies the deltas that waited for it. addObject uses a loop instead of recursion, because chains of
+// addAndResolveDeltas stores an object, and applies the deltas that waited for it. addObject uses a loop instead of recursion, because chains of
 // deltas may be long.
-func (o *objectStore) addObject(at int64, first *object) error {
+func (o *objectStore) addAndResolveDeltas(at int64, first *object) error {
 	type placed struct {
 		at int64
 		o  *object
@@ -165,9 +165,9 @@ func (o *objectStore) addObject(at int64, first *object) error {
 
 const maxTags = 5 // in a chain of tags
 
-// readFile returns the content of a regular file. hash is that of a commit, or of a tag of one.
-func (o *objectStore) readFile(hash plumbing.Hash, path string, limit int64) ([]byte, error) {
-	tree, err := o.resolveTree(hash)
+// readFileAtCommit returns the content of a regular file. hash is that of a commit, or of a tag of one.
+func (o *objectStore) readFileAtCommit(hash plumbing.Hash, path string, limit int64) ([]byte, error) {
+	tree, err := o.resolveCommitTree(hash)
 	if err != nil {
 		return nil, err
 	}
@@ -204,8 +204,8 @@ func (o *objectStore) readBlob(hash plumbing.Hash, shown string, limit int64) ([
 	return blob.data, nil
 }
 
-// resolveTree follows tags to a commit, and returns its tree.
-func (o *objectStore) resolveTree(hash plumbing.Hash) (plumbing.Hash, error) {
+// resolveCommitTree follows tags to a commit, and returns its tree.
+func (o *objectStore) resolveCommitTree(hash plumbing.Hash) (plumbing.Hash, error) {
 	for range maxTags {
 		found := o.byHash[hash]
 		if found == nil {

@@ -23,7 +23,7 @@ type sshConn struct {
 }
 
 // openSSH starts git-upload-pack on the server. openSSH uses only the keys and known hosts in Config.SSH.
-func (s *Source) openSSH(ctx context.Context, at location) (uploadPackConn, error) {
+func (s *Source) openSSH(ctx context.Context, at gitFileURL) (uploadPackConn, error) {
 	if s.cfg.SSH == nil || s.cfg.SSH.HostKeyCallback == nil {
 		return nil, invalidErrorf("git+ssh:// needs Config.SSH with a HostKeyCallback that verifies the server's key")
 	}
@@ -39,7 +39,7 @@ func (s *Source) openSSH(ctx context.Context, at location) (uploadPackConn, erro
 	return w, nil
 }
 
-func (w *sshConn) startUploadPack(cfg ssh.ClientConfig, at location) error {
+func (w *sshConn) startUploadPack(cfg ssh.ClientConfig, at gitFileURL) error {
 	if at.user != "" {
 		cfg.User = at.user
 	}

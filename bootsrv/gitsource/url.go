@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// location is a parsed URL.
-type location struct {
+// gitFileURL is a parsed URL.
+type gitFileURL struct {
 	scheme string // "https", "http", "ssh"
 	user   string // of ssh; may be empty
 	host   string
@@ -28,35 +28,35 @@ func invalidErrorf(format string, args ...any) error {
 	return lifecycle.Invalid.Errorf(format, args...)
 }
 
-// parseLocation parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
-func parseLocation(raw string) (location, error) {
+// parseGitFileURL parses a URL. The errors do not quote the URL, because a malformed URL may have a password anywhere.
+func parseGitFileURL(raw string) (gitFileURL, error) {
 	if len(raw) > maxURL {
-		return location{}, invalidErrorf("the URL is too long")
+		return gitFileURL{}, invalidErrorf("the URL is too long")
 	}
 	u, err := url.Parse(raw)
 	if err != nil || u.Opaque != "" || u.Host == "" || u.Fragment != "" {
-		return location{}, invalidErrorf("the URL is not of the form git+https://host/repository.git//file?ref=branch")
+		return gitFileURL{}, invalidErrorf("the URL is not of the form git+https://host/repository.git//file?ref=branch")
 	}
-	l := location{host: u.Hostname(), port: u.Port()}
+	l := gitFileURL{host: u.Hostname(), port: u.Port()}
 	scheme, ok := strings.CutPrefix(u.Scheme, "git+")
 	if l.scheme = scheme; !ok || scheme != "https" && scheme != "http" && scheme != "ssh" {
-		return location{}, invalidErrorf("the URL is neither git+https:// nor git+ssh://")
+		return gitFileURL{}, invalidErrorf("the URL is neither git+https:// nor git+ssh://")
 	}
-	if l.user, err = parseUser(u, scheme); err != nil {
-		return location{}, err
+	if l.user, err = parseSSHUser(u, scheme); err != nil {
+		return gitFileURL{}, err
 	}
 	repo, file, ok := strings.Cut(u.EscapedPath(), "//")
 	if l.repo = repo; !ok || !isSafeRepoPath(repo) {
-		return location{}, invalidErrorf("the URL does not name a repository, two slashes, and a file in it")
+		return gitFileURL{}, invalidErrorf("the URL does not name a repository, two slashes, and a file in it")
 	}
 	if l.file, err = url.PathUnescape(file); err != nil || !isSafeFilePath(l.file) {
-		return location{}, invalidErrorf("the URL does not name a file in the repository after two slashes")
+		return gitFileURL{}, invalidErrorf("the URL does not name a file in the repository after two slashes")
 	}
-	l.ref, err = parseRef(u)
+	l.ref, err = parseRefQueryParam(u)
 	return l, err
 }
 
-func parseUser(u *url.URL, scheme string) (string, error) {
+func parseSSHUser(u *url.URL, scheme string) (string, error) {
 	if u.User == nil {
 		return "", nil
 	}
@@ -90,7 +90,7 @@ func isSafeFilePath(p string) bool {
 	return true
 }
 
-func parseRef(u *url.URL) (string, error) {
+func parseRefQueryParam(u *url.URL) (string, error) {
 	q, err := url.ParseQuery(u.RawQuery)
 	if err != nil || len(q) > 1 || len(q) == 1 && len(q["ref"]) != 1 {
 		return "", invalidErrorf("the URL's query must be a single ref=<branch, tag or commit>")
@@ -106,7 +106,7 @@ func parseRef(u *url.URL) (string, error) {
 	return ref, nil
 }
 
-func (l location) fileName() string { return path.Base(l.file) }
+func (l gitFileURL) fileName() string { return path.Base(l.file) }
 
 // redactedURL returns the repository's URL for messages, without user, file and query.
-func (l location) redactedURL() string { return l.scheme + "://" + hostPort(l, "") + l.repo }
+func (l gitFileURL) redactedURL() string { return l.scheme + "://" + hostPort(l, "") + l.repo }

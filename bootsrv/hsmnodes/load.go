@@ -26,11 +26,11 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	n.loading.Lock()
 	defer n.loading.Unlock()
 	var components struct{ Components []Component }
-	if err := n.getNodeResource(ctx, "/State/Components", &components); err != nil {
+	if err := n.getNodeFilteredList(ctx, "/State/Components", &components); err != nil {
 		return err
 	}
 	var interfaces []ethernetInterface
-	if err := n.getNodeResource(ctx, "/Inventory/EthernetInterfaces", &interfaces); err != nil {
+	if err := n.getNodeFilteredList(ctx, "/Inventory/EthernetInterfaces", &interfaces); err != nil {
 		return err
 	}
 	addresses := n.addressesByXname(ctx, interfaces)
@@ -54,8 +54,8 @@ func (n *Nodes) loadFromHSM(ctx context.Context) error {
 	return n.index.Replace(nodes)
 }
 
-// getNodeResource requests the part of a list that is about nodes.
-func (n *Nodes) getNodeResource(ctx context.Context, path string, out any) error {
+// getNodeFilteredList requests the part of a list that is about nodes.
+func (n *Nodes) getNodeFilteredList(ctx context.Context, path string, out any) error {
 	r := httpx.Request{Method: http.MethodGet, Path: path, Query: url.Values{"type": {"Node"}}}
 	_, err := n.http.Do(ctx, r, out)
 	return err
@@ -90,7 +90,7 @@ func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInter
 			of[e.Component] = f
 		}
 		if mac, ok := bootsrv.NormalizeMAC(e.MAC); ok {
-			macs.recordOwner(mac, e.Component)
+			macs.recordOwnerOrConflict(mac, e.Component)
 			f.macs = append(f.macs, mac)
 		} else {
 			doubts[ignoredAddress{e.Component, e.MAC, "not a unicast MAC address"}] = true
@@ -99,8 +99,8 @@ func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInter
 			if mapped.IP == "" {
 				continue
 			}
-			if ip, ok := parseClientAddr(mapped.IP); ok {
-				ips.recordOwner(ip, e.Component)
+			if ip, ok := parseUnicastAddr(mapped.IP); ok {
+				ips.recordOwnerOrConflict(ip, e.Component)
 				f.ips = append(f.ips, ip)
 			} else {
 				doubts[ignoredAddress{e.Component, mapped.IP, "not a unicast IP address"}] = true
@@ -121,8 +121,8 @@ func (n *Nodes) addressesByXname(ctx context.Context, interfaces []ethernetInter
 	return of
 }
 
-// parseClientAddr parses an address, and reports whether requests can come from it.
-func parseClientAddr(s string) (netip.Addr, bool) {
+// parseUnicastAddr parses an address, and reports whether requests can come from it.
+func parseUnicastAddr(s string) (netip.Addr, bool) {
 	ip, err := netip.ParseAddr(s)
 	ip = ip.Unmap().WithZone("")
 	return ip, err == nil && !ip.IsUnspecified() && !ip.IsMulticast()
@@ -131,7 +131,7 @@ func parseClientAddr(s string) (netip.Addr, bool) {
 // addressOwners maps an address to the xname of its node; "" means that several nodes have the address.
 type addressOwners[K comparable] map[K]string
 
-func (o addressOwners[K]) recordOwner(key K, xname string) {
+func (o addressOwners[K]) recordOwnerOrConflict(key K, xname string) {
 	if first, taken := o[key]; taken && first != xname {
 		xname = ""
 	}

@@ -106,13 +106,13 @@ func (c *Compiler) translateButane(data []byte) ([]byte, []string, error) {
 	}
 	// Without FilesDir, Butane refuses to include files. Raw leaves out OpenShift's wrapper, which nodes cannot read.
 	translated, r, err := butane.TranslateBytes(data, common.TranslateBytesOptions{Raw: true})
-	if err := reportError(r, err); err != nil {
+	if err := errorFromReport(r, err); err != nil {
 		return nil, nil, err
 	}
 	if len(translated) > c.cfg.MaxBytes {
 		return nil, nil, c.sizeLimitError(len(translated))
 	}
-	return translated, reportWarnings(r), nil
+	return translated, warningsFromReport(r), nil
 }
 
 // validateIgnition parses a config with Ignition's parser, and returns the warnings. For a translated config, validateIgnition leaves out the
@@ -123,15 +123,15 @@ func (c *Compiler) validateIgnition(data []byte, translated bool) ([]string, err
 	}
 	_, r, err := ignition.Parse(data)
 	if errors.Is(err, ignerrors.ErrUnknownVersion) && newerVersion.MatchString(ignitionVersion(data)) {
-		r, err = validateNewerVersion(data)
+		r, err = validateAsLatestKnownVersion(data)
 	}
-	if err := reportError(r, err); err != nil {
+	if err := errorFromReport(r, err); err != nil {
 		return nil, err
 	}
 	if translated {
 		r = report.Report{}
 	}
-	found := reportWarnings(r)
+	found := warningsFromReport(r)
 	if experimental := []byte("-experimental"); bytes.Contains(data, experimental) && strings.HasSuffix(ignitionVersion(data), string(experimental)) {
 		found = append(found, "ignition.version: only an Ignition built with this experimental version accepts the config")
 	}

@@ -17,7 +17,7 @@ func (c *Compiler) depthLimitError() error {
 	return fmt.Errorf("it is nested deeper than the %d of Config.MaxDepth", c.cfg.MaxDepth)
 }
 
-func (c *Compiler) nodeLimitError() error {
+func (c *Compiler) tooManyValuesError() error {
 	return fmt.Errorf("it has more than the %d keys and values of Config.MaxNodes", c.cfg.MaxNodes)
 }
 
@@ -43,7 +43,7 @@ func (c *Compiler) checkJSONLimits(data []byte) error {
 			nodes++
 		}
 		if nodes > c.cfg.MaxNodes {
-			return c.nodeLimitError()
+			return c.tooManyValuesError()
 		}
 	}
 	return nil
@@ -110,7 +110,7 @@ func (m *yamlSizer) measureNode(n *yaml.Node, at int) (yamlSize, error) {
 func (m *yamlSizer) checkLimits(e yamlSize, at int) error {
 	switch c := m.cfg; {
 	case e.nodes > c.cfg.MaxNodes:
-		return c.nodeLimitError()
+		return c.tooManyValuesError()
 	case at+e.depth > c.cfg.MaxDepth:
 		return c.depthLimitError()
 	}

@@ -25,8 +25,8 @@ var unknownValues = []error{
 	ignerrors.ErrInvalidSystemdExt,
 }
 
-// validateNewerVersion checks a config by the rules of latestVersion.
-func validateNewerVersion(data []byte) (report.Report, error) {
+// validateAsLatestKnownVersion checks a config by the rules of latestVersion.
+func validateAsLatestKnownVersion(data []byte) (report.Report, error) {
 	written := strconv.Quote(ignitionVersion(data))
 	known := fmt.Sprintf("%-*q", len(written), latestVersion) // padded, so that columns stay
 	_, r, err := ignition.Parse(bytes.ReplaceAll(data, []byte(written), []byte(known)))

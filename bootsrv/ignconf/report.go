@@ -14,8 +14,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/printable"
 )
 
-// reportWarnings returns the entries of a report that are not fatal.
-func reportWarnings(r report.Report) []string {
+// warningsFromReport returns the entries of a report that are not fatal.
+func warningsFromReport(r report.Report) []string {
 	var found []string
 	for _, e := range r.Entries {
 		if !e.Kind.IsFatal() {
@@ -44,9 +44,9 @@ func formatReportEntry(e report.Entry) string {
 	return strings.Join(where, ", ") + ": " + sanitizeMessage(e.Message)
 }
 
-// reportError returns an error with the first fatal entries of a parser's report, or else err. reportError returns nil if there are
+// errorFromReport returns an error with the first fatal entries of a parser's report, or else err. reportError returns nil if there are
 // neither.
-func reportError(r report.Report, err error) error {
+func errorFromReport(r report.Report, err error) error {
 	const shown = 3
 	var lines []string
 	more := 0
@@ -84,7 +84,7 @@ var (
 
 // sanitizeMessage returns a parser's message as one line of about 300 bytes at most, without the quoted values.
 func sanitizeMessage(text string) string {
-	return printable.Line(unitGarbagePattern.ReplaceAllString(quotedValuePattern.ReplaceAllString(text, "a value"), "$1"), 300)
+	return printable.SanitizeLine(unitGarbagePattern.ReplaceAllString(quotedValuePattern.ReplaceAllString(text, "a value"), "$1"), 300)
 }
 
 // ignitionVersion returns the field ignition.version of a valid config.

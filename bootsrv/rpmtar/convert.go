@@ -53,7 +53,7 @@ func (c Config) convertRPM(in *trackingReader, out *trackingWriter) error {
 	if err != nil {
 		return err
 	}
-	l, err := c.readFileList(h)
+	l, err := c.readRPMFileList(h)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (p *tarBuilder) copyPayload(in *trackingReader, r *bufio.Reader) error {
 	if _, err := io.Copy(io.Discard, b); err != nil { // read to the end, where the compression has its checksum
 		return err
 	}
-	return p.checkComplete()
+	return p.checkNoFilesMissing()
 }
 
 // writeEntry writes one entry of the payload.
@@ -118,7 +118,7 @@ func (p *tarBuilder) writeEntry(a *cpioReader, it cpioEntry) error {
 		if f.links != nil && f.links.last != i {
 			it.size = 0
 		}
-		a.beginSection(it.size, it.size)
+		a.setSizeAndPadding(it.size, it.size)
 	}
 	if f.ghost {
 		return nil
@@ -173,18 +173,18 @@ func (p *tarBuilder) writeRegularFile(a *cpioReader, it cpioEntry, i int) error 
 	case it.size != f.size && (it.size != 0 || f.links == nil):
 		return fmt.Errorf("%q has %d bytes, and its header says %d", f.name, it.size, f.size)
 	case f.links == nil:
-		return p.writeContent(a, f, f)
+		return p.writeAndVerifyContent(a, f, f)
 	case it.size != f.size && f.links.written == "":
 		f.links.waiting = append(f.links.waiting, i)
 		return nil
 	case it.size != f.size || f.size == 0 && f.links.written != "":
 		return p.writeHardLink(f)
 	case f.links.written != "":
-		return p.writeContent(a, f, f) // has its own copy of the content
+		return p.writeAndVerifyContent(a, f, f) // has its own copy of the content
 	}
 	f.links.waiting = append(f.links.waiting, i)
 	first := &p.listing.files[f.links.waiting[0]]
-	if err := p.writeContent(a, first, f); err != nil {
+	if err := p.writeAndVerifyContent(a, first, f); err != nil {
 		return err
 	}
 	f.links.written = first.name
@@ -201,8 +201,8 @@ func (p *tarBuilder) writeHardLink(f *file) error {
 		ModTime: time.Unix(f.mtime, 0), Uname: f.user, Gname: f.group})
 }
 
-// writeContent writes f with the payload's content of from, and checks the digest.
-func (p *tarBuilder) writeContent(a *cpioReader, f, from *file) error {
+// writeAndVerifyContent writes f with the payload's content of from, and checks the digest.
+func (p *tarBuilder) writeAndVerifyContent(a *cpioReader, f, from *file) error {
 	if err := p.writeHeader(f, tar.TypeReg); err != nil {
 		return err
 	}
@@ -245,8 +245,8 @@ func (p *tarBuilder) writeHeader(f *file, kind byte) error {
 	return p.tar.WriteHeader(h)
 }
 
-// checkComplete returns an error if the payload lacks files of the header.
-func (p *tarBuilder) checkComplete() error {
+// checkNoFilesMissing returns an error if the payload lacks files of the header.
+func (p *tarBuilder) checkNoFilesMissing() error {
 	for i := range p.listing.files {
 		f := &p.listing.files[i]
 		switch {

@@ -32,30 +32,30 @@ type cpioEntry struct {
 	name   string
 	size   int64
 	number int64
-	bare   bool // has only a number; the caller must call beginSection
+	bare   bool // has only a number; the caller must call setSizeAndPadding
 }
 
 // nextEntry returns the next entry, or io.EOF after the last.
 func (a *cpioReader) nextEntry() (cpioEntry, error) {
-	if err := a.skipRest(); err != nil {
+	if err := a.skipRestOfEntry(); err != nil {
 		return cpioEntry{}, err
 	}
 	magic := make([]byte, len(newcMagic))
 	if _, err := io.ReadFull(a.r, magic); err != nil {
-		return cpioEntry{}, payloadError(err)
+		return cpioEntry{}, mapEOFToPayloadError(err)
 	}
 	switch {
 	case bytes.Equal(magic, rpmMagic):
 		var text [8]byte
 		if _, err := io.ReadFull(a.r, text[:]); err != nil {
-			return cpioEntry{}, payloadError(err)
+			return cpioEntry{}, mapEOFToPayloadError(err)
 		}
 		n, ok := parseHex(text[:])
 		if !ok {
 			return cpioEntry{}, errPayload
 		}
-		a.beginSection(0, int64(len(magic)+len(text)))
-		return cpioEntry{number: n, bare: true}, a.skipRest()
+		a.setSizeAndPadding(0, int64(len(magic)+len(text)))
+		return cpioEntry{number: n, bare: true}, a.skipRestOfEntry()
 	case bytes.Equal(magic, newcMagic):
 		return a.readNewcHeader()
 	}
@@ -66,7 +66,7 @@ func (a *cpioReader) nextEntry() (cpioEntry, error) {
 func (a *cpioReader) readNewcHeader() (cpioEntry, error) {
 	var fields [newcSize - 6]byte
 	if _, err := io.ReadFull(a.r, fields[:]); err != nil {
-		return cpioEntry{}, payloadError(err)
+		return cpioEntry{}, mapEOFToPayloadError(err)
 	}
 	size, ok1 := parseHex(fields[48:56])
 	length, ok2 := parseHex(fields[88:96]) // including the NUL at the end
@@ -78,21 +78,21 @@ func (a *cpioReader) readNewcHeader() (cpioEntry, error) {
 	}
 	name := make([]byte, length)
 	if _, err := io.ReadFull(a.r, name); err != nil {
-		return cpioEntry{}, payloadError(err)
+		return cpioEntry{}, mapEOFToPayloadError(err)
 	}
-	a.beginSection(0, newcSize+length)
-	if err := a.skipRest(); err != nil {
+	a.setSizeAndPadding(0, newcSize+length)
+	if err := a.skipRestOfEntry(); err != nil {
 		return cpioEntry{}, err
 	}
 	if name = name[:length-1]; string(name) == trailer {
 		return cpioEntry{}, io.EOF
 	}
-	a.beginSection(size, size)
+	a.setSizeAndPadding(size, size)
 	return cpioEntry{name: string(name), size: size}, nil
 }
 
-// beginSection starts a part of size bytes. The padding after the part rounds align up to a multiple of 4.
-func (a *cpioReader) beginSection(size, align int64) {
+// setSizeAndPadding starts a part of size bytes. The padding after the part rounds align up to a multiple of 4.
+func (a *cpioReader) setSizeAndPadding(size, align int64) {
 	a.left, a.pad = size, (4-align%4)%4
 }
 
@@ -109,18 +109,18 @@ func (a *cpioReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// skipRest skips the rest of the current entry, and the padding.
-func (a *cpioReader) skipRest() error {
+// skipRestOfEntry skips the rest of the current entry, and the padding.
+func (a *cpioReader) skipRestOfEntry() error {
 	rest := a.left + a.pad
 	a.left, a.pad = 0, 0
 	if _, err := io.CopyN(io.Discard, a.r, rest); err != nil {
-		return payloadError(err)
+		return mapEOFToPayloadError(err)
 	}
 	return nil
 }
 
-// payloadError returns errPayload for an unexpected end of the payload, and other errors unchanged.
-func payloadError(err error) error {
+// mapEOFToPayloadError returns errPayload for an unexpected end of the payload, and other errors unchanged.
+func mapEOFToPayloadError(err error) error {
 	if err == io.EOF || err == io.ErrUnexpectedEOF {
 		return errPayload
 	}

@@ -22,7 +22,7 @@ func newDecompressor(r *bufio.Reader) (plain io.Reader, stop func(), err error) 
 	stop = func() {}
 	start, err := r.Peek(6)
 	if err != nil {
-		return nil, stop, payloadError(err)
+		return nil, stop, mapEOFToPayloadError(err)
 	}
 	switch {
 	case bytes.HasPrefix(start, []byte{0x1f, 0x8b}):

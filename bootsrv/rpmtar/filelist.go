@@ -74,9 +74,9 @@ type fileList struct {
 	algo   uint64 // of the digests (RFC 4880, 9.4)
 }
 
-// readFileList reads the files of a package from its header, and checks them before anything is written.
-func (c Config) readFileList(h rpmfile.Header) (*fileList, error) {
-	names, err := c.readFileNames(h)
+// readRPMFileList reads the files of a package from its header, and checks them before anything is written.
+func (c Config) readRPMFileList(h rpmfile.Header) (*fileList, error) {
+	names, err := c.readRPMFileNames(h)
 	if err != nil {
 		return nil, err
 	}
@@ -94,11 +94,11 @@ func (c Config) readFileList(h rpmfile.Header) (*fileList, error) {
 		}
 		l.files[i].name, l.byName[clean] = clean, i
 	}
-	if err := c.readFileAttributes(h, l); err != nil {
+	if err := c.readRPMFileAttributes(h, l); err != nil {
 		return nil, err
 	}
-	if h.Has(tagFileDigestAlgo) {
-		algo, err := h.Uints(tagFileDigestAlgo, min(h.Count(tagFileDigestAlgo), len(names))) // rpm has one, other tools one per file
+	if h.HasTag(tagFileDigestAlgo) {
+		algo, err := h.Uints(tagFileDigestAlgo, min(h.ValueCount(tagFileDigestAlgo), len(names))) // rpm has one, other tools one per file
 		if err != nil || len(algo) == 0 {
 			return nil, errors.New("its header does not name the digest algorithm")
 		}
@@ -107,29 +107,29 @@ func (c Config) readFileList(h rpmfile.Header) (*fileList, error) {
 	if err := l.groupHardLinks(h); err != nil {
 		return nil, err
 	}
-	return l, l.validateFiles(c.MaxBytes)
+	return l, l.checkSafeToExtract(c.MaxBytes)
 }
 
-// readFileNames returns the original names of the files.
-func (c Config) readFileNames(h rpmfile.Header) ([]string, error) {
+// readRPMFileNames returns the original names of the files.
+func (c Config) readRPMFileNames(h rpmfile.Header) ([]string, error) {
 	tag := uint32(tagBaseNames)
-	if !h.Has(tag) {
-		if tag = tagOldFilenames; !h.Has(tag) {
+	if !h.HasTag(tag) {
+		if tag = tagOldFilenames; !h.HasTag(tag) {
 			return nil, nil // a package without files, which only requires others
 		}
 	}
-	n := h.Count(tag)
+	n := h.ValueCount(tag)
 	if n > c.MaxEntries {
 		return nil, fmt.Errorf("it has %d files, more than the %d of Config.MaxEntries", n, c.MaxEntries)
 	}
-	bases, err := c.readStringTag(h, tag, n)
+	bases, err := c.readRPMStringTag(h, tag, n)
 	if err != nil || tag == tagOldFilenames {
 		return bases, err
 	}
-	if n = h.Count(tagDirNames); n > len(bases) {
+	if n = h.ValueCount(tagDirNames); n > len(bases) {
 		return nil, fmt.Errorf("it has more directories than files: %d", n)
 	}
-	dirs, err := c.readStringTag(h, tagDirNames, n)
+	dirs, err := c.readRPMStringTag(h, tagDirNames, n)
 	if err != nil {
 		return nil, err
 	}
@@ -152,8 +152,8 @@ func (c Config) readFileNames(h rpmfile.Header) ([]string, error) {
 	return bases, nil
 }
 
-// readStringTag returns the n strings of a tag, or an error if one is too long.
-func (c Config) readStringTag(h rpmfile.Header, tag uint32, n int) ([]string, error) {
+// readRPMStringTag returns the n strings of a tag, or an error if one is too long.
+func (c Config) readRPMStringTag(h rpmfile.Header, tag uint32, n int) ([]string, error) {
 	texts, err := h.Strings(tag, n)
 	for _, text := range texts {
 		if len(text) > c.MaxNameBytes {
@@ -163,10 +163,10 @@ func (c Config) readStringTag(h rpmfile.Header, tag uint32, n int) ([]string, er
 	return texts, err
 }
 
-// readFileAttributes sets the attributes of the files. The header has one array per attribute.
-func (c Config) readFileAttributes(h rpmfile.Header, l *fileList) error {
+// readRPMFileAttributes sets the attributes of the files. The header has one array per attribute.
+func (c Config) readRPMFileAttributes(h rpmfile.Header, l *fileList) error {
 	sizes := uint32(tagFileSizes)
-	if h.Has(tagLongFileSizes) {
+	if h.HasTag(tagLongFileSizes) {
 		sizes = tagLongFileSizes
 	}
 	for _, a := range []struct {
@@ -207,10 +207,10 @@ func (c Config) readFileAttributes(h rpmfile.Header, l *fileList) error {
 		{tagFileDigests, true, func(f *file) *string { return &f.digest }},
 		{tagFileCaps, true, func(f *file) *string { return &f.caps }},
 	} {
-		if a.optional && !h.Has(a.tag) {
+		if a.optional && !h.HasTag(a.tag) {
 			continue
 		}
-		values, err := c.readStringTag(h, a.tag, len(l.files))
+		values, err := c.readRPMStringTag(h, a.tag, len(l.files))
 		if err != nil {
 			return err
 		}
@@ -223,7 +223,7 @@ func (c Config) readFileAttributes(h rpmfile.Header, l *fileList) error {
 
 // groupHardLinks finds the hard links: regular files with the same device and inode.
 func (l *fileList) groupHardLinks(h rpmfile.Header) error {
-	if !h.Has(tagFileInodes) {
+	if !h.HasTag(tagFileInodes) {
 		return nil
 	}
 	inodes, err := h.Uints(tagFileInodes, len(l.files))
@@ -231,7 +231,7 @@ func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 		return err
 	}
 	devices := make([]uint64, len(l.files))
-	if h.Has(tagFileDevices) {
+	if h.HasTag(tagFileDevices) {
 		if devices, err = h.Uints(tagFileDevices, len(l.files)); err != nil {
 			return err
 		}
@@ -261,8 +261,8 @@ func (l *fileList) groupHardLinks(h rpmfile.Header) error {
 	return nil
 }
 
-// validateFiles returns an error if the tar could write outside of its target directory, or if the files are too large.
-func (l *fileList) validateFiles(limit int64) error {
+// checkSafeToExtract returns an error if the tar could write outside of its target directory, or if the files are too large.
+func (l *fileList) checkSafeToExtract(limit int64) error {
 	var total int64
 	looked := map[string]bool{}
 	for i := range l.files {

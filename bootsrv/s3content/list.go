@@ -32,7 +32,7 @@ func (c *Content) listCached(ctx context.Context, dir string) ([]string, error) 
 	if _, ok := c.objectKey(dir); !ok && dir != "." {
 		return nil, nil
 	}
-	names, err := c.lists.get(ctx, dir)
+	names, err := c.lists.getOrFetch(ctx, dir)
 	return slices.Clone(names), err
 }
 
@@ -51,7 +51,7 @@ func (c *Content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 			return nil, err
 		}
 		for _, o := range page.Contents {
-			name, ok := strings.CutPrefix(decodeKey(o.Key, page.EncodingType), prefix)
+			name, ok := strings.CutPrefix(unescapeListedKey(o.Key, page.EncodingType), prefix)
 			if ok && isServableName(name) && !strings.Contains(name, "/") {
 				names = append(names, name)
 			}
@@ -69,8 +69,8 @@ func (c *Content) listObjects(ctx context.Context, dir string, _ []string) ([]st
 	return nil, lifecycle.Unavailable.Errorf("%s has more than %d files: move unused files elsewhere", dir, maxListedFiles)
 }
 
-// decodeKey returns the original key for a key in a listing.
-func decodeKey(key *string, encoding types.EncodingType) string {
+// unescapeListedKey returns the original key for a key in a listing.
+func unescapeListedKey(key *string, encoding types.EncodingType) string {
 	text := aws.ToString(key)
 	if encoding != types.EncodingTypeUrl {
 		return text

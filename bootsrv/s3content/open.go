@@ -44,7 +44,7 @@ func (c *Content) openObject(ctx context.Context, name string) (*bootsrv.File, e
 	if !ok {
 		return nil, fileNotFoundError(name)
 	}
-	o, err := c.objects.get(ctx, name)
+	o, err := c.objects.getOrFetch(ctx, name)
 	if err != nil {
 		return nil, err
 	}
@@ -73,8 +73,8 @@ func objectVersion(o *cachedObject) string {
 	return hex.EncodeToString(sum[:16])
 }
 
-// fetchObject gets an object from the store, or returns last if the object has not changed. The content of a large object is not read.
-func (c *Content) fetchObject(ctx context.Context, name string, last *cachedObject) (*cachedObject, error) {
+// fetchObjectIfChanged gets an object from the store, or returns last if the object has not changed. The content of a large object is not read.
+func (c *Content) fetchObjectIfChanged(ctx context.Context, name string, last *cachedObject) (*cachedObject, error) {
 	key, _ := c.objectKey(name)
 	in := &s3.GetObjectInput{Bucket: &c.cfg.Bucket, Key: &key}
 	if last != nil && last.etag != "" {
@@ -82,7 +82,7 @@ func (c *Content) fetchObject(ctx context.Context, name string, last *cachedObje
 	}
 	out, err := callS3(ctx, c, func(ctx context.Context) (*s3.GetObjectOutput, error) { return c.client.GetObject(ctx, in) })
 	switch {
-	case s3client.Status(err) == http.StatusNotModified && last != nil:
+	case s3client.HTTPStatusOf(err) == http.StatusNotModified && last != nil:
 		return last, nil
 	case err != nil && lifecycle.KindOf(err) == lifecycle.NotFound:
 		return nil, fileNotFoundError(name)
@@ -188,7 +188,7 @@ func (s *objectStream) requestFromOffset() error {
 		})
 	})
 	if err == nil {
-		err = s.validateResponse(out)
+		err = s.checkETagAndRange(out)
 	}
 	if err != nil {
 		if out != nil && out.Body != nil {
@@ -209,8 +209,8 @@ func (s *objectStream) ifMatchETag() *string {
 	return &s.etag
 }
 
-// validateResponse checks the version and the range of an answer, because some stores ignore the conditions of a request.
-func (s *objectStream) validateResponse(out *s3.GetObjectOutput) error {
+// checkETagAndRange checks the version and the range of an answer, because some stores ignore the conditions of a request.
+func (s *objectStream) checkETagAndRange(out *s3.GetObjectOutput) error {
 	switch {
 	case aws.ToString(out.ETag) != s.etag:
 		return lifecycle.Conflict.Errorf("the object changed while it was read")

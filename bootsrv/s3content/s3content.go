@@ -67,7 +67,7 @@ func New(cfg Config) *Content {
 	cfg.CacheBytes = cmp.Or(cfg.CacheBytes, 32<<20)
 	client := s3client.Config{
 		Endpoint: cfg.Endpoint, Region: cfg.Region, Bucket: cfg.Bucket, Owner: cfg.Owner, PathStyle: cfg.PathStyle,
-		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: withOwnTransport(cfg.HTTP), Timeout: cfg.Timeout,
+		PlainHTTP: cfg.PlainHTTP, Credentials: cfg.Credentials, HTTP: clientWithDefaultTransport(cfg.HTTP), Timeout: cfg.Timeout,
 		Attempts: maxAttempts, MaxBackoff: time.Second,
 	}
 	c := &Content{cfg: cfg, client: s3client.New(client)}
@@ -75,7 +75,7 @@ func New(cfg Config) *Content {
 		c.err = lifecycle.Invalid.Errorf("s3content.Config: %w", err)
 	}
 	turns := make(chan struct{}, maxConcurrentRequests)
-	c.objects = newTTLCache(cfg, turns, c.fetchObject, func(o *cachedObject) int64 {
+	c.objects = newTTLCache(cfg, turns, c.fetchObjectIfChanged, func(o *cachedObject) int64 {
 		if o == nil {
 			return 0
 		}
@@ -85,9 +85,9 @@ func New(cfg Config) *Content {
 	return c
 }
 
-// withOwnTransport returns a copy of hc whose default transport uses no proxy, and keeps enough
+// clientWithDefaultTransport returns a copy of hc whose default transport uses no proxy, and keeps enough
 // connections for the cache.
-func withOwnTransport(hc *http.Client) *http.Client {
+func clientWithDefaultTransport(hc *http.Client) *http.Client {
 	own := *cmp.Or(hc, &http.Client{})
 	if own.Transport == nil {
 		own.Transport = &http.Transport{MaxIdleConnsPerHost: maxConcurrentRequests, IdleConnTimeout: time.Minute, TLSHandshakeTimeout: 10 * time.Second}

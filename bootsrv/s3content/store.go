@@ -103,17 +103,17 @@ func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSe
 				return nil, err
 			}
 			return c.client.PutObject(ctx, &s3.PutObjectInput{
-				Bucket: &c.cfg.Bucket, Key: &key, Body: file, ContentLength: &size, ContentMD5: c.contentMD5(sum), IfNoneMatch: none,
+				Bucket: &c.cfg.Bucket, Key: &key, Body: file, ContentLength: &size, ContentMD5: c.contentMD5UnlessPlainHTTP(sum), IfNoneMatch: none,
 				ContentType: aws.String("application/octet-stream"),
 			})
 		})
 		return err
 	}
 	err := put(aws.String("*"))
-	if s3client.Status(err) == http.StatusNotImplemented {
+	if s3client.HTTPStatusOf(err) == http.StatusNotImplemented {
 		err = put(nil)
 	}
-	switch s3client.Status(err) {
+	switch s3client.HTTPStatusOf(err) {
 	case http.StatusPreconditionFailed, http.StatusConflict:
 		// Another server has stored the object, or an earlier try of this request has.
 		there, look := c.objectExists(ctx, key)
@@ -124,9 +124,9 @@ func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSe
 	return err
 }
 
-// contentMD5 returns the Content-MD5 of a body, which every store checks. Over plain HTTP, contentMD5 returns nil, because the
+// contentMD5UnlessPlainHTTP returns the Content-MD5 of a body, which every store checks. Over plain HTTP, contentMD5 returns nil, because the
 // signature covers the body.
-func (c *Content) contentMD5(sum string) *string {
+func (c *Content) contentMD5UnlessPlainHTTP(sum string) *string {
 	if strings.HasPrefix(c.cfg.Endpoint, "http://") {
 		return nil
 	}

@@ -18,7 +18,7 @@ type ttlCache[T any] struct {
 	size  func(T) int64
 
 	entries *cache.LRU[string, cacheEntry[T]]
-	flights cache.Group[flightKey, cacheEntry[T]]
+	flights cache.SingleFlight[flightKey, cacheEntry[T]]
 	writes  atomic.Int64 // calls of invalidateEntry
 }
 
@@ -40,8 +40,8 @@ func newTTLCache[T any](
 	return &ttlCache[T]{cfg: cfg, slots: slots, fetch: ask, size: size, entries: cache.NewLRU[string, cacheEntry[T]](cfg.CacheBytes)}
 }
 
-// get returns the cached answer if it is recent enough, and otherwise asks the store.
-func (m *ttlCache[T]) get(ctx context.Context, name string) (none T, err error) {
+// getOrFetch returns the cached answer if it is recent enough, and otherwise asks the store.
+func (m *ttlCache[T]) getOrFetch(ctx context.Context, name string) (none T, err error) {
 	if err := ctx.Err(); err != nil {
 		return none, err
 	}

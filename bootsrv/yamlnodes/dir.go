@@ -51,9 +51,9 @@ func (s fileStamp) isUnchanged(t fileStamp) bool {
 	return s.name == t.name && s.info.Size() == t.info.Size() && s.info.ModTime().Equal(t.info.ModTime()) && os.SameFile(s.info, t.info)
 }
 
-// statFiles returns the stamps of the YAML files, sorted by name. statFiles follows links inside the directory, because a mounted
+// statYAMLFiles returns the stamps of the YAML files, sorted by name. statYAMLFiles follows links inside the directory, because a mounted
 // ConfigMap consists of them.
-func (d *nodeDir) statFiles() ([]fileStamp, error) {
+func (d *nodeDir) statYAMLFiles() ([]fileStamp, error) {
 	entries, err := fs.ReadDir(d.root.FS(), ".")
 	if err != nil {
 		return nil, classifyFileError(err)
@@ -69,7 +69,7 @@ func (d *nodeDir) statFiles() ([]fileStamp, error) {
 		if err != nil {
 			return nil, classifyFileError(err)
 		}
-		if err := d.checkFile(name, info); err != nil {
+		if err := d.checkFileTypeAndSize(name, info); err != nil {
 			return nil, err
 		}
 		if total += info.Size(); total > d.cfg.MaxTotalBytes || len(files) == maxFiles {
@@ -81,7 +81,7 @@ func (d *nodeDir) statFiles() ([]fileStamp, error) {
 	return files, nil
 }
 
-func (d *nodeDir) checkFile(name string, info fs.FileInfo) error {
+func (d *nodeDir) checkFileTypeAndSize(name string, info fs.FileInfo) error {
 	if !info.Mode().IsRegular() {
 		return lifecycle.Invalid.Errorf("%s is not a regular file: remove it, or change its extension", name)
 	}
@@ -103,7 +103,7 @@ func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.N
 		if err != nil {
 			return nil, err
 		}
-		n, g, err := parseFile(data)
+		n, g, err := parseNodesAndGroups(data)
 		if err != nil {
 			return nil, lifecycle.Invalid.Errorf("%s: %w; %s", f.name, err, formatHint)
 		}
@@ -115,7 +115,7 @@ func (d *nodeDir) readNodes(ctx context.Context, files []fileStamp) ([]bootsrv.N
 	return bootsrv.ResolveGroups(nodes, groups)
 }
 
-// readFile reads a file. readFile repeats the checks of statFiles, because the file may have been replaced.
+// readFile reads a file. readFile repeats the checks of statYAMLFiles, because the file may have been replaced.
 func (d *nodeDir) readFile(name string) ([]byte, error) {
 	f, err := d.root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO would block
 	if err != nil {
@@ -126,7 +126,7 @@ func (d *nodeDir) readFile(name string) ([]byte, error) {
 	if err != nil {
 		return nil, classifyFileError(err)
 	}
-	if err := d.checkFile(name, info); err != nil {
+	if err := d.checkFileTypeAndSize(name, info); err != nil {
 		return nil, err
 	}
 	data, err := io.ReadAll(io.LimitReader(f, d.cfg.MaxFileBytes+1))

@@ -65,18 +65,18 @@ func (n *Nodes) Load(ctx context.Context) error {
 // loadLocked is Load for callers that hold n.loading.
 func (n *Nodes) loadLocked(ctx context.Context) error {
 	var files []fileStamp
-	files, n.failure = n.readAndReplace(ctx)
+	files, n.failure = n.readFilesIntoIndex(ctx)
 	n.loaded, n.seen = files, files
 	return n.failure
 }
 
-func (n *Nodes) readAndReplace(ctx context.Context) ([]fileStamp, error) {
+func (n *Nodes) readFilesIntoIndex(ctx context.Context) ([]fileStamp, error) {
 	dir, err := openDir(n.cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.close()
-	before, err := dir.statFiles()
+	before, err := dir.statYAMLFiles()
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (n *Nodes) readAndReplace(ctx context.Context) ([]fileStamp, error) {
 	if err != nil {
 		return before, err
 	}
-	after, err := dir.statFiles()
+	after, err := dir.statYAMLFiles()
 	if err != nil {
 		return before, err
 	}
@@ -98,7 +98,7 @@ func (n *Nodes) readAndReplace(ctx context.Context) ([]fileStamp, error) {
 // polling interval. Run compares names, inodes, sizes and times. Changed files are loaded when two polls in a row find the same
 // state, so that Run does not load incomplete files. Run returns Invalid if every is not positive.
 func (n *Nodes) Run(ctx context.Context, every time.Duration) error {
-	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.pollOnce, n.reportError), "yamlnodes.Run")
+	return lifecycle.WrapOp(bootsrv.ReloadPeriodically(ctx, every, n.pollOnce, n.reportErrorUnlessRepeated), "yamlnodes.Run")
 }
 
 // pollOnce loads changed files when they have settled.
@@ -118,7 +118,7 @@ func (n *Nodes) reloadIfChanged(ctx context.Context) error {
 	if n.loaded == nil {
 		return n.loadLocked(ctx)
 	}
-	now, err := n.statFiles()
+	now, err := n.statYAMLFiles()
 	if err != nil {
 		return err
 	}
@@ -139,17 +139,17 @@ func isRetryable(failure error) bool {
 	return true
 }
 
-func (n *Nodes) statFiles() ([]fileStamp, error) {
+func (n *Nodes) statYAMLFiles() ([]fileStamp, error) {
 	dir, err := openDir(n.cfg)
 	if err != nil {
 		return nil, err
 	}
 	defer dir.close()
-	return dir.statFiles()
+	return dir.statYAMLFiles()
 }
 
-// reportError reports and logs an error, unless the last one was the same.
-func (n *Nodes) reportError(err error) {
+// reportErrorUnlessRepeated reports and logs an error, unless the last one was the same.
+func (n *Nodes) reportErrorUnlessRepeated(err error) {
 	n.loading.Lock()
 	known := n.lastReported == err.Error()
 	n.lastReported = err.Error()

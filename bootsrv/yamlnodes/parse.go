@@ -55,8 +55,8 @@ func (a attributes) toStringMap() (map[string]string, error) {
 	return values, nil
 }
 
-// parseFile parses one file.
-func parseFile(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
+// parseNodesAndGroups parses one file.
+func parseNodesAndGroups(data []byte) ([]bootsrv.Node, []bootsrv.Group, error) {
 	doc, err := decodeDocument(data)
 	if err != nil {
 		return nil, nil, err

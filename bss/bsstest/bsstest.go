@@ -44,8 +44,8 @@ func WithFetch(fetch func(ctx context.Context, host, endpoint string) error) Opt
 	return func(o *options) { o.fetch = fetch }
 }
 
-// API runs all checks, each on an empty API that open returns.
-func API(tb TB, open func(tb TB) bss.API, opts ...Option) {
+// Run runs all checks, each on an empty API that open returns.
+func Run(tb TB, open func(tb TB) bss.API, opts ...Option) {
 	tb.Helper()
 	for _, c := range Checks() {
 		c.Run(conformance.WithPrefix(tb, c.Name), open(tb), opts...)
@@ -125,7 +125,7 @@ func mustMarshalEntry(tb TB, e bss.Entry) string {
 	return string(b)
 }
 
-func assertKind(tb TB, what string, err error, kind lifecycle.Kind) {
+func assertErrorKind(tb TB, what string, err error, kind lifecycle.Kind) {
 	tb.Helper()
 	if !errors.Is(err, kind) {
 		tb.Errorf("%s: got error %v, want one of kind %q", what, err, kind)
@@ -135,12 +135,12 @@ func assertKind(tb TB, what string, err error, kind lifecycle.Kind) {
 func testMissingEntry(tb TB, api bss.API, _ options) {
 	ctx := tb.Context()
 	_, err := api.Get(ctx, node)
-	assertKind(tb, "Get", err, lifecycle.NotFound)
-	assertKind(tb, "Patch", api.Patch(ctx, bss.Patch{Host: node, Params: "a=b"}), lifecycle.NotFound)
+	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
+	assertErrorKind(tb, "Patch", api.Patch(ctx, bss.Patch{Host: node, Params: "a=b"}), lifecycle.NotFound)
 	_, err = api.Get(ctx, node)
-	assertKind(tb, "Get after Patch", err, lifecycle.NotFound)
+	assertErrorKind(tb, "Get after Patch", err, lifecycle.NotFound)
 	err = bss.Update(ctx, api, node, func(e *bss.Entry) error { e.Params = "a=b"; return nil })
-	assertKind(tb, "Update", err, lifecycle.NotFound)
+	assertErrorKind(tb, "Update", err, lifecycle.NotFound)
 }
 
 func testInvalidNames(tb TB, api bss.API, _ options) {
@@ -148,9 +148,9 @@ func testInvalidNames(tb TB, api bss.API, _ options) {
 	mustPut(tb, api, newSampleEntry())
 	for _, host := range []string{"", node + ",Global", "a b", "../x", "x\n"} {
 		_, err := api.Get(ctx, host)
-		assertKind(tb, fmt.Sprintf("Get(%q)", host), err, lifecycle.Invalid)
-		assertKind(tb, fmt.Sprintf("Patch(%q)", host), api.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}), lifecycle.Invalid)
-		assertKind(tb, fmt.Sprintf("Put(%q)", host), api.Put(ctx, bss.Entry{Hosts: []string{host}}), lifecycle.Invalid)
+		assertErrorKind(tb, fmt.Sprintf("Get(%q)", host), err, lifecycle.Invalid)
+		assertErrorKind(tb, fmt.Sprintf("Patch(%q)", host), api.Patch(ctx, bss.Patch{Host: host, Params: "a=b"}), lifecycle.Invalid)
+		assertErrorKind(tb, fmt.Sprintf("Put(%q)", host), api.Put(ctx, bss.Entry{Hosts: []string{host}}), lifecycle.Invalid)
 	}
 	assertStoredEntry(tb, api, newSampleEntry())
 }
@@ -160,7 +160,7 @@ func testCanceledContext(tb TB, api bss.API, _ options) {
 	ctx, cancel := context.WithCancel(tb.Context())
 	cancel()
 	_, err := api.Get(ctx, node)
-	assertKind(tb, "Get", err, lifecycle.Canceled)
+	assertErrorKind(tb, "Get", err, lifecycle.Canceled)
 }
 
 func testPutCreates(tb TB, api bss.API, _ options) {
@@ -179,10 +179,10 @@ func testPutReplaces(tb TB, api bss.API, _ options) {
 }
 
 func testPutNeedsOneHost(tb TB, api bss.API, _ options) {
-	assertKind(tb, "Put without a host", api.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
-	assertKind(tb, "Put with two", api.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}), lifecycle.Invalid)
+	assertErrorKind(tb, "Put without a host", api.Put(tb.Context(), bss.Entry{Params: "a=b"}), lifecycle.Invalid)
+	assertErrorKind(tb, "Put with two", api.Put(tb.Context(), bss.Entry{Hosts: []string{node, bss.Global}}), lifecycle.Invalid)
 	_, err := api.Get(tb.Context(), node)
-	assertKind(tb, "Get", err, lifecycle.NotFound)
+	assertErrorKind(tb, "Get", err, lifecycle.NotFound)
 }
 
 func testPatchScalars(tb TB, api bss.API, _ options) {
@@ -201,7 +201,7 @@ func testPatchDoesNotClear(tb TB, api bss.API, _ options) {
 	mustPatch(tb, api, bss.Patch{Host: node})
 	assertStoredEntry(tb, api, newSampleEntry())
 	err := bss.Update(tb.Context(), api, node, func(e *bss.Entry) error { e.Params = ""; return nil })
-	assertKind(tb, "Update", err, lifecycle.Invalid)
+	assertErrorKind(tb, "Update", err, lifecycle.Invalid)
 	assertStoredEntry(tb, api, newSampleEntry())
 }
 
@@ -240,7 +240,7 @@ func testNumbersKeepText(tb TB, api bss.API, _ options) {
 		tb.Fatalf("Get: %v", err)
 	}
 	for key, number := range map[string]json.Number{"mtu": "1376", "pods.max": "200"} {
-		if got, _ := bss.GetMeta(e, key); got != any(number) {
+		if got, _ := bss.GetMetaData(e, key); got != any(number) {
 			tb.Errorf("%s is %T %v, want json.Number %s", key, got, got, number)
 		}
 	}
@@ -267,22 +267,22 @@ func testLastFetch(tb TB, api bss.API, o options) {
 	ctx := tb.Context()
 	mustPut(tb, api, newSampleEntry())
 	for _, endpoint := range []string{bss.BootScript, bss.UserData} {
-		if at, err := api.LastFetch(ctx, node, endpoint); at != 0 || err != nil {
+		if at, err := api.LastFetchTime(ctx, node, endpoint); at != 0 || err != nil {
 			tb.Errorf("LastFetch(%s) before any boot: %d, %v; want 0", endpoint, at, err)
 		}
 	}
-	_, err := api.LastFetch(ctx, node, "bootscripts")
-	assertKind(tb, "LastFetch of an endpoint that is not recorded", err, lifecycle.Invalid)
+	_, err := api.LastFetchTime(ctx, node, "bootscripts")
+	assertErrorKind(tb, "LastFetch of an endpoint that is not recorded", err, lifecycle.Invalid)
 	if o.fetch == nil {
 		return
 	}
 	if err := o.fetch(ctx, node, bss.BootScript); err != nil {
 		tb.Fatalf("fetch: %v", err)
 	}
-	if at, err := api.LastFetch(ctx, node, bss.BootScript); at <= 0 || err != nil {
+	if at, err := api.LastFetchTime(ctx, node, bss.BootScript); at <= 0 || err != nil {
 		tb.Errorf("LastFetch after a fetch: %d, %v; want Unix seconds", at, err)
 	}
-	if at, err := api.LastFetch(ctx, node, bss.UserData); at != 0 || err != nil {
+	if at, err := api.LastFetchTime(ctx, node, bss.UserData); at != 0 || err != nil {
 		tb.Errorf("LastFetch of the other endpoint: %d, %v; want 0", at, err)
 	}
 }
@@ -292,9 +292,9 @@ func testUpdate(tb TB, api bss.API, _ options) {
 	edit := func(e *bss.Entry) error {
 		e.Kernel = "s3://boot-images/b/kernel"
 		return errors.Join(
-			bss.SetMeta(e, "nested.c", []string{"x", "y"}),
-			bss.DeleteMeta(e, "wipe"),
-			bss.SetUser(e, "ntp.enabled", true))
+			bss.SetMetaData(e, "nested.c", []string{"x", "y"}),
+			bss.DeleteMetaData(e, "wipe"),
+			bss.SetUserData(e, "ntp.enabled", true))
 	}
 	if err := bss.Update(tb.Context(), api, node, edit); err != nil {
 		tb.Fatalf("Update: %v", err)
@@ -315,7 +315,7 @@ func testConcurrentUpdates(tb TB, api bss.API, _ options) {
 		key := fmt.Sprintf("key-%d", i)
 		e.CloudInit.MetaData[key] = "here"
 		wg.Go(func() {
-			errs[i] = bss.Update(tb.Context(), api, node, func(e *bss.Entry) error { return bss.SetMeta(e, key, "here") })
+			errs[i] = bss.Update(tb.Context(), api, node, func(e *bss.Entry) error { return bss.SetMetaData(e, key, "here") })
 		})
 	}
 	wg.Wait()
@@ -331,7 +331,7 @@ func testArmAndDisarm(tb TB, api bss.API, _ options) {
 		name  string
 		do    func(context.Context, bss.API, string, ...bss.Option) error
 		value string
-	}{{"Arm", bss.Arm, "0"}, {"Arm again", bss.Arm, "0"}, {"Disarm", bss.Disarm, "1"}} {
+	}{{"Arm", bss.ArmDiskWipe, "0"}, {"Arm again", bss.ArmDiskWipe, "0"}, {"Disarm", bss.DisarmDiskWipe, "1"}} {
 		if err := step.do(tb.Context(), api, node); err != nil {
 			tb.Fatalf("%s: %v", step.name, err)
 		}
@@ -339,9 +339,9 @@ func testArmAndDisarm(tb TB, api bss.API, _ options) {
 		if err != nil {
 			tb.Fatalf("Get: %v", err)
 		}
-		got := bss.ParseParams(e.Params).All("metal.no-wipe")
-		if !reflect.DeepEqual(got, []string{step.value}) || bss.IsArmed(e) != (step.value == "0") {
-			tb.Errorf("%s: metal.no-wipe is %q, armed %t", step.name, got, bss.IsArmed(e))
+		got := bss.ParseParams(e.Params).Values("metal.no-wipe")
+		if !reflect.DeepEqual(got, []string{step.value}) || bss.IsDiskWipeArmed(e) != (step.value == "0") {
+			tb.Errorf("%s: metal.no-wipe is %q, armed %t", step.name, got, bss.IsDiskWipeArmed(e))
 		}
 	}
 }

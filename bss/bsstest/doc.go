@@ -2,7 +2,7 @@
 // recorded from hms-bss and OpenCHAMI/bss.
 //
 //	func TestAPI(t *testing.T) {
-//		bsstest.API(t, func(tb bsstest.TB) bss.API { return newFake() })
+//		bsstest.Run(t, func(tb bsstest.TB) bss.API { return newFake() })
 //	}
 //
 // For one subtest per check, range over [Checks]. The suite needs only a [TB], so that a command can run it too.

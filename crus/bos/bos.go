@@ -72,9 +72,9 @@ func (c *Client) getJSON(ctx context.Context, path string, query url.Values, out
 	return err
 }
 
-// Check implements [crus.Boot].
-func (c *Client) Check(ctx context.Context, template string, xnames []string) error {
-	return lifecycle.WrapOp(c.checkTemplate(ctx, template, xnames), "bos.Check")
+// CheckCanBoot implements [crus.Boot].
+func (c *Client) CheckCanBoot(ctx context.Context, template string, xnames []string) error {
+	return lifecycle.WrapOp(c.checkTemplateCoversNodes(ctx, template, xnames), "bos.Check")
 }
 
 type bootSet struct {
@@ -83,7 +83,7 @@ type bootSet struct {
 	Roles  []string `json:"node_roles_groups"`
 }
 
-func (c *Client) checkTemplate(ctx context.Context, name string, xnames []string) error {
+func (c *Client) checkTemplateCoversNodes(ctx context.Context, name string, xnames []string) error {
 	if name == "" {
 		return lifecycle.Invalid.Errorf("BOS needs the name of a template")
 	}
@@ -107,7 +107,7 @@ func (c *Client) checkTemplate(ctx context.Context, name string, xnames []string
 		if c.cfg.Inventory == nil && len(set.Groups)+len(set.Roles) > 0 {
 			return nil
 		}
-		nodes, err := c.resolveBootSet(ctx, set)
+		nodes, err := c.listBootSetNodes(ctx, set)
 		if err != nil {
 			return err
 		}
@@ -122,8 +122,8 @@ func (c *Client) checkTemplate(ctx context.Context, name string, xnames []string
 	return nil
 }
 
-// resolveBootSet returns the nodes of a boot set. Like BOS, resolveBootSet ignores unknown groups.
-func (c *Client) resolveBootSet(ctx context.Context, set bootSet) ([]string, error) {
+// listBootSetNodes returns the nodes of a boot set. Like BOS, listBootSetNodes ignores unknown groups.
+func (c *Client) listBootSetNodes(ctx context.Context, set bootSet) ([]string, error) {
 	nodes := set.Nodes
 	for i, name := range slices.Concat(set.Groups, set.Roles) {
 		find := c.cfg.Inventory.RoleMembers
@@ -144,10 +144,10 @@ var xnamePattern = regexp.MustCompile(`^x[0-9]+c[0-9]+s[0-9]+b[0-9]+n[0-9]+$`)
 
 // Start implements [crus.Boot]. The session is limited to the nodes.
 func (c *Client) Start(ctx context.Context, id, template string, xnames []string) error {
-	return lifecycle.WrapOp(c.startSession(ctx, id, template, xnames), "bos.Start")
+	return lifecycle.WrapOp(c.createRebootSession(ctx, id, template, xnames), "bos.Start")
 }
 
-func (c *Client) startSession(ctx context.Context, id, template string, xnames []string) error {
+func (c *Client) createRebootSession(ctx context.Context, id, template string, xnames []string) error {
 	if len(xnames) == 0 {
 		return lifecycle.Invalid.Errorf("no nodes are selected: BOS would reboot all of the template %s", template)
 	}
@@ -214,8 +214,8 @@ func (c *Client) readComponents(ctx context.Context, xnames []string) (map[strin
 	return byID, nil
 }
 
-// readSessions returns the sessions of a request, by the nodes of their limits.
-func (c *Client) readSessions(ctx context.Context, id string, query url.Values) (map[string]session, error) {
+// readSessionsByNode returns the sessions of a request, by the nodes of their limits.
+func (c *Client) readSessionsByNode(ctx context.Context, id string, query url.Values) (map[string]session, error) {
 	var all []session
 	err := c.getJSON(ctx, "/v2/sessions", query, &all)
 	byNode := map[string]session{}
@@ -235,7 +235,7 @@ func (c *Client) Status(ctx context.Context, id string, xnames []string) ([]crus
 	components, err := c.readComponents(ctx, xnames)
 	var sessions map[string]session
 	if err == nil && slices.ContainsFunc(xnames, func(x string) bool { return !isSessionOfRequest(components[x].Session, id) }) {
-		if sessions, err = c.readSessions(ctx, id, nil); err == nil {
+		if sessions, err = c.readSessionsByNode(ctx, id, nil); err == nil {
 			components, err = c.readComponents(ctx, xnames) // BOS may have set a session up in between
 		}
 	}
@@ -271,11 +271,11 @@ func bootStateOf(id string, n component, s session) (crus.BootState, string) {
 // Cancel implements [crus.Boot]. It deletes the pending sessions that have one of the nodes, and
 // disables the components on which BOS works. A power command that BOS has sent is not undone.
 func (c *Client) Cancel(ctx context.Context, id string, xnames []string) error {
-	return lifecycle.WrapOp(c.cancelRequest(ctx, id, xnames), "bos.Cancel")
+	return lifecycle.WrapOp(c.cancelPendingReboots(ctx, id, xnames), "bos.Cancel")
 }
 
-func (c *Client) cancelRequest(ctx context.Context, id string, xnames []string) error {
-	pending, err := c.readSessions(ctx, id, url.Values{"status": {"pending"}})
+func (c *Client) cancelPendingReboots(ctx context.Context, id string, xnames []string) error {
+	pending, err := c.readSessionsByNode(ctx, id, url.Values{"status": {"pending"}})
 	if err != nil {
 		return err
 	}

@@ -38,7 +38,7 @@ func requireNoError(tb TB, what string, err error) {
 	}
 }
 
-func assertKind(tb TB, what string, err error, kind lifecycle.Kind) {
+func assertErrorKind(tb TB, what string, err error, kind lifecycle.Kind) {
 	tb.Helper()
 	if lifecycle.KindOf(err) != kind {
 		tb.Errorf("%s: want an error of kind %q, got %v", what, kind, err)
@@ -70,9 +70,9 @@ func Groups(tb TB, g crus.Groups, s Site) {
 	want("remove one of them again")
 
 	_, err := g.Members(ctx, "no-such-group")
-	assertKind(tb, "members of an unknown group", err, lifecycle.NotFound)
-	assertKind(tb, "add to an unknown group", g.Add(ctx, "no-such-group", []string{a}), lifecycle.NotFound)
-	assertKind(tb, "remove from an unknown group", g.Remove(ctx, "no-such-group", []string{a}), lifecycle.NotFound)
+	assertErrorKind(tb, "members of an unknown group", err, lifecycle.NotFound)
+	assertErrorKind(tb, "add to an unknown group", g.Add(ctx, "no-such-group", []string{a}), lifecycle.NotFound)
+	assertErrorKind(tb, "remove from an unknown group", g.Remove(ctx, "no-such-group", []string{a}), lifecycle.NotFound)
 }
 
 // WLM checks an implementation of [crus.WLM]. The nodes are in service afterwards.
@@ -83,7 +83,7 @@ func WLM(tb TB, w crus.WLM, s Site) {
 	soon := func(what string, xnames []string, as func(crus.Node) bool) {
 		tb.Helper()
 		err := lifecycle.Wait(ctx, what, s.PollInterval, s.Timeout, func(ctx context.Context) (bool, string, error) {
-			nodes, err := w.Nodes(ctx, xnames)
+			nodes, err := w.NodeStates(ctx, xnames)
 			if err == nil && len(nodes) != len(xnames) {
 				err = lifecycle.Internal.Errorf("want %d nodes, got %d", len(xnames), len(nodes))
 			}
@@ -120,16 +120,16 @@ func WLM(tb TB, w crus.WLM, s Site) {
 	soon("resume after fail", both, free)
 
 	const unknown = "x9999c7s7b1n1"
-	nodes, err := w.Nodes(ctx, []string{a, unknown})
+	nodes, err := w.NodeStates(ctx, []string{a, unknown})
 	requireNoError(tb, "an unknown node", err)
 	if len(nodes) != 2 || nodes[0].State == "" || nodes[1].State != "" || nodes[1].Idle {
 		tb.Errorf("an unknown node: want it without a State, and not idle, got %+v", nodes)
 	}
-	assertKind(tb, "drain an unknown node", w.Drain(ctx, []string{unknown}, "crustest"), lifecycle.NotFound)
-	if _, err = w.Partition(ctx, "no-such-partition"); err == nil {
+	assertErrorKind(tb, "drain an unknown node", w.Drain(ctx, []string{unknown}, "crustest"), lifecycle.NotFound)
+	if _, err = w.PartitionNodes(ctx, "no-such-partition"); err == nil {
 		tb.Errorf("an unknown partition: want an error")
 	}
-	nodes, err = w.Nodes(ctx, nil)
+	nodes, err = w.NodeStates(ctx, nil)
 	if err != nil || len(nodes) != 0 || w.Drain(ctx, nil, "crustest") != nil {
 		tb.Errorf("no nodes: want nothing to be done, got %v, %v", nodes, err)
 	}
@@ -141,8 +141,8 @@ func WLM(tb TB, w crus.WLM, s Site) {
 func Boot(tb TB, b crus.Boot, s Site) {
 	tb.Helper()
 	ctx := tb.Context()
-	requireNoError(tb, "a template", b.Check(ctx, s.Template, s.Nodes))
-	assertKind(tb, "an unknown template", b.Check(ctx, "no-such-template", s.Nodes), lifecycle.NotFound)
+	requireNoError(tb, "a template", b.CheckCanBoot(ctx, s.Template, s.Nodes))
+	assertErrorKind(tb, "an unknown template", b.CheckCanBoot(ctx, "no-such-template", s.Nodes), lifecycle.NotFound)
 	id, three := fmt.Sprintf("crustest-%d", time.Now().UnixNano()), s.Nodes[:3]
 	states := func(id string) (all []crus.BootState) {
 		tb.Helper()
@@ -160,7 +160,7 @@ func Boot(tb TB, b crus.Boot, s Site) {
 		}
 	}
 	requireNoError(tb, "cancel an unknown request", b.Cancel(ctx, id, three))
-	assertKind(tb, "reboot no nodes", b.Start(ctx, id, s.Template, nil), lifecycle.Invalid)
+	assertErrorKind(tb, "reboot no nodes", b.Start(ctx, id, s.Template, nil), lifecycle.Invalid)
 	want("at first", id, crus.BootNone, crus.BootNone, crus.BootNone)
 
 	requireNoError(tb, "start", b.Start(ctx, id, s.Template, three[:1]))

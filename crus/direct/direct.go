@@ -65,8 +65,8 @@ func New(cfg Config) *Client {
 	return &Client{cfg: cfg, slots: make(chan struct{}, maxCalls)}
 }
 
-// Check implements [crus.Boot]. Without BSS, any template is accepted.
-func (c *Client) Check(ctx context.Context, template string, nodes []string) error {
+// CheckCanBoot implements [crus.Boot]. Without BSS, any template is accepted.
+func (c *Client) CheckCanBoot(ctx context.Context, template string, nodes []string) error {
 	err := c.checkConfig(template)
 	for _, node := range nodes {
 		if err == nil && c.cfg.Power != nil {
@@ -129,12 +129,12 @@ func (c *Client) runOrResumeReboot(ctx context.Context, run string, args rebootA
 	status, err := lifecycle.StatusOf(ctx, c.cfg.Journal, run)
 	switch {
 	case err == nil && status.State == lifecycle.StateOpen:
-		return lifecycle.Resume(ctx, run, c.rebuildPlan, lifecycle.WithJournal(c.cfg.Journal))
+		return lifecycle.Resume(ctx, run, c.planFromJournalArgs, lifecycle.WithJournal(c.cfg.Journal))
 	case !errors.Is(err, lifecycle.NotFound):
 		return err
 	}
 	if c.cfg.BSS != nil {
-		args.LastFetch, err = c.cfg.BSS.LastFetch(ctx, args.Node, bss.BootScript)
+		args.LastFetch, err = c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 		if args.HasHistory = err == nil; err != nil && !errors.Is(err, lifecycle.NotFound) {
 			return err
 		}
@@ -164,7 +164,7 @@ func (c *Client) bootStatusFromRecords(ctx context.Context, records []lifecycle.
 	run := lifecycle.Summarize(records)
 	last := run.Steps[len(run.Steps)-1]
 	switch {
-	case run.State == lifecycle.StateOpen && slices.ContainsFunc(run.Steps, mayHaveRebooted):
+	case run.State == lifecycle.StateOpen && slices.ContainsFunc(run.Steps, stepMayHaveRebooted):
 		return crus.BootStatus{State: crus.BootPartial, Message: "the reboot was interrupted"}, nil
 	case run.State == lifecycle.StateOpen:
 		return crus.BootStatus{Message: "the reboot was interrupted"}, nil
@@ -178,7 +178,7 @@ func (c *Client) bootStatusFromRecords(ctx context.Context, records []lifecycle.
 	if err := json.Unmarshal(records[0].Plan.Args, &args); err != nil || !args.HasHistory || c.cfg.BSS == nil {
 		return crus.BootStatus{State: crus.BootDone}, err
 	}
-	fetched, err := c.cfg.BSS.LastFetch(ctx, args.Node, bss.BootScript)
+	fetched, err := c.cfg.BSS.LastFetchTime(ctx, args.Node, bss.BootScript)
 	if fetched == args.LastFetch {
 		if signals, _ := c.cfg.Journal.Signals(ctx, run.Run); len(signals) > 0 {
 			return crus.BootStatus{State: crus.BootFailed, Message: "given up before the boot script was fetched"}, err
@@ -188,14 +188,14 @@ func (c *Client) bootStatusFromRecords(ctx context.Context, records []lifecycle.
 	return crus.BootStatus{State: crus.BootDone}, err
 }
 
-func mayHaveRebooted(s lifecycle.StepStatus) bool {
+func stepMayHaveRebooted(s lifecycle.StepStatus) bool {
 	return (s.ID == stepCommand || s.ID == stepPowerOff) && (s.Begun || s.Outcome != "")
 }
 
 // Cancel implements [crus.Boot]. It ends interrupted reboots; nothing else is ever pending.
 func (c *Client) Cancel(ctx context.Context, id string, nodes []string) error {
 	for _, node := range nodes {
-		err := lifecycle.Cancel(ctx, runID(id, node), c.rebuildPlan, "withdrawn", lifecycle.WithJournal(c.cfg.Journal))
+		err := lifecycle.Cancel(ctx, runID(id, node), c.planFromJournalArgs, "withdrawn", lifecycle.WithJournal(c.cfg.Journal))
 		if errors.Is(err, lifecycle.Precondition) { // the run has ended: only Status still waits for the node
 			err = c.cfg.Journal.Signal(ctx, runID(id, node), lifecycle.Request{Action: lifecycle.ActionCancel})
 		}

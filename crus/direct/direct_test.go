@@ -48,7 +48,7 @@ func TestConformance(t *testing.T) {
 		b := direct.New(newTestConfig(w))
 		crustest.Boot(t, b, crustest.Site{Nodes: w.Compute().Nodes(), Template: "cos", PollInterval: time.Second, Timeout: time.Hour})
 		require.Zero(t, w.Compute().BootCount(w.Compute().Nodes()[2]), "it was not selected")
-		require.ErrorIs(t, b.Check(t.Context(), "half", nil), lifecycle.Invalid)
+		require.ErrorIs(t, b.CheckCanBoot(t.Context(), "half", nil), lifecycle.Invalid)
 	})
 }
 
@@ -58,7 +58,7 @@ func TestSession(t *testing.T) {
 		w, s := newTestCluster(t, 9)
 		c := w.Compute()
 		nodes := c.Nodes()
-		c.KeepBusy(10 * time.Minute)
+		c.KeepAllNodesBusy(10 * time.Minute)
 		c.SetBootFault(nodes[1], memcompute.NeverBoots)
 		c.SetBootFault(nodes[4], memcompute.NeverRegisters)
 		c.SetBootFault(nodes[8], memcompute.IgnoresReboot)
@@ -66,11 +66,11 @@ func TestSession(t *testing.T) {
 		s.Boot = b
 		s.MaxFailed = 4
 		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
-		require.Equal(t, []string{nodes[1], nodes[4], nodes[8]}, c.Group("failed"))
+		require.Equal(t, []string{nodes[1], nodes[4], nodes[8]}, c.GroupMembers("failed"))
 		require.Empty(t, c.KilledJobs())
-		require.LessOrEqual(t, c.MaxUnavailable(), 3)
+		require.LessOrEqual(t, c.PeakDrainedNodes(), 3)
 		for _, i := range []int{0, 2, 3, 5, 6, 7} {
-			require.Equal(t, cos.Kernel, c.Image(nodes[i]))
+			require.Equal(t, cos.Kernel, c.LastBootedImage(nodes[i]))
 			require.Equal(t, 1, c.BootCount(nodes[i]))
 		}
 	})
@@ -189,19 +189,19 @@ func TestReturnedToServiceMeanwhile(t *testing.T) {
 // noOverrideBMC is the BMC of a Cray EX blade; package redfish reports it in the same way.
 type noOverrideBMC struct{ power.Controller }
 
-func (noOverrideBMC) Boot(context.Context, power.BMC) (power.Boot, error) {
+func (noOverrideBMC) BootOverride(context.Context, power.BMC) (power.Boot, error) {
 	return power.Boot{}, lifecycle.Invalid.Errorf("the BMC has no boot override")
 }
 
 func (n noOverrideBMC) SetBoot(ctx context.Context, bmc power.BMC, _ power.Boot) error {
-	_, err := n.Boot(ctx, bmc)
+	_, err := n.BootOverride(ctx, bmc)
 	return err
 }
 
 // noHistoryBSS is a boot script service that does not serve /endpoint-history.
 type noHistoryBSS struct{ bss.API }
 
-func (noHistoryBSS) LastFetch(context.Context, string, string) (int64, error) {
+func (noHistoryBSS) LastFetchTime(context.Context, string, string) (int64, error) {
 	return 0, lifecycle.NotFound
 }
 
@@ -234,18 +234,18 @@ func TestDirectBootWithoutBSS(t *testing.T) {
 		cfg.BSS = nil
 		s.Boot = direct.New(cfg)
 		require.ErrorAs(t, crus.Run(t.Context(), s), &crus.FieldErrors{}, "nothing could give the nodes the image")
-		require.Zero(t, w.Compute().MaxUnavailable())
+		require.Zero(t, w.Compute().PeakDrainedNodes())
 	})
 }
 
 func TestShell(t *testing.T) {
 	shell := direct.Shell{Runner: slurm.Local{}}
-	image, err := shell.Image(`echo "image of $NODE"`)(t.Context(), "n1; $(id)")
+	image, err := shell.RunningImageFunc(`echo "image of $NODE"`)(t.Context(), "n1; $(id)")
 	require.NoError(t, err)
 	require.Equal(t, "image of n1; $(id)", image)
-	require.NoError(t, shell.Command(`test "$NODE $IMAGE" = "n1 new"`)(t.Context(), "n1", "new"))
-	require.ErrorAs(t, shell.Health("false\ntrue")(t.Context(), "n1"), new(*lifecycle.ExitError))
-	require.ErrorIs(t, shell.Health("exit 255")(t.Context(), "n1"), lifecycle.Unavailable, "sshd starts after slurmd")
+	require.NoError(t, shell.RebootFunc(`test "$NODE $IMAGE" = "n1 new"`)(t.Context(), "n1", "new"))
+	require.ErrorAs(t, shell.HealthCheckFunc("false\ntrue")(t.Context(), "n1"), new(*lifecycle.ExitError))
+	require.ErrorIs(t, shell.HealthCheckFunc("exit 255")(t.Context(), "n1"), lifecycle.Unavailable, "sshd starts after slurmd")
 }
 
 // "scontrol reboot reason=…" replaces the reason of every node before its boot.
@@ -259,7 +259,7 @@ func TestReplacedReasonDoesNotDrainTheWholeMachine(t *testing.T) {
 		s.Boot = direct.New(cfg)
 		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
 		for i, x := range w.Compute().Nodes() {
-			state, _ := w.Compute().State(x)
+			state, _ := w.Compute().SlurmState(x)
 			require.Equal(t, i >= s.UpgradeStepSize, state == "IDLE", x)
 		}
 	})

@@ -32,7 +32,7 @@ type rebootArgs struct {
 	LastFetch  int64  `json:"lastFetch,omitempty"`  // of the boot script, before the reboot
 }
 
-func (c *Client) rebuildPlan(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
+func (c *Client) planFromJournalArgs(_ context.Context, kind string, text, _ json.RawMessage) (*lifecycle.Plan, error) {
 	var args rebootArgs
 	if err := json.Unmarshal(text, &args); err != nil || kind != runKind {
 		return nil, lifecycle.Invalid.Errorf("a run of the kind %q is not a reboot of a compute node", kind)
@@ -48,7 +48,7 @@ func (c *Client) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 		image := c.cfg.Images[a.Template]
 		p.Steps = append(p.Steps, lifecycle.Step{
 			ID: "boot-parameters", Summary: "boot " + image.Kernel + " next", Effect: lifecycle.Idempotent,
-			Do: func(ctx context.Context) error { return c.setImage(ctx, a.Node, image) },
+			Do: func(ctx context.Context) error { return c.setBootImageInBSS(ctx, a.Node, image) },
 		})
 	}
 	if c.cfg.Command != nil {
@@ -57,17 +57,17 @@ func (c *Client) buildRebootPlan(a rebootArgs) *lifecycle.Plan {
 			Do: func(ctx context.Context) error {
 				c.slots <- struct{}{}
 				defer func() { <-c.slots }()
-				return c.runCommand(ctx, a)
+				return c.runSiteRebootCommand(ctx, a)
 			},
 		})
 	}
 	if c.cfg.Power != nil {
-		p.Steps = append(p.Steps, c.powerSteps(a.Node)...)
+		p.Steps = append(p.Steps, c.netbootPowerCycleSteps(a.Node)...)
 	}
 	return p
 }
 
-func (c *Client) powerSteps(node string) []lifecycle.Step {
+func (c *Client) netbootPowerCycleSteps(node string) []lifecycle.Step {
 	withBMC := func(f func(context.Context, power.BMC) error) func(context.Context) error {
 		return func(ctx context.Context) error {
 			bmc, err := c.cfg.BMC(ctx, node)
@@ -80,7 +80,7 @@ func (c *Client) powerSteps(node string) []lifecycle.Step {
 	return []lifecycle.Step{
 		{ID: "boot-device", Summary: "boot from the network, once", Effect: lifecycle.Idempotent,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
-				if _, err := c.cfg.Power.Boot(ctx, bmc); errors.Is(err, lifecycle.Invalid) {
+				if _, err := c.cfg.Power.BootOverride(ctx, bmc); errors.Is(err, lifecycle.Invalid) {
 					lifecycle.SetStepMessage(ctx, "the BMC has no boot override, so its boot order counts")
 					return nil
 				}
@@ -89,29 +89,29 @@ func (c *Client) powerSteps(node string) []lifecycle.Step {
 		{ID: stepPowerOff, Summary: "shut the node down", Effect: lifecycle.Idempotent,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error {
 				c.slots <- struct{}{}
-				_, err := c.checkIdle(ctx, node)
+				_, err := c.awaitDrainedAndIdle(ctx, node)
 				<-c.slots
 				if err != nil {
 					return err
 				}
-				return power.TurnOff(ctx, c.cfg.Power, bmc, power.WithSoftFirst(shutdownTime))
+				return power.TurnOff(ctx, c.cfg.Power, bmc, power.WithSoftShutdownFirst(shutdownTime))
 			})},
 		{ID: "power-on", Summary: "turn the node on", Effect: lifecycle.Idempotent,
 			Do: withBMC(func(ctx context.Context, bmc power.BMC) error { return power.TurnOn(ctx, c.cfg.Power, bmc) })},
 	}
 }
 
-// runCommand fails if the command replaces the reason of the session's drain. The session would take
+// runSiteRebootCommand fails if the command replaces the reason of the session's drain. The session would take
 // that for an administrator's drain, and so leave every node out of service without an error.
-func (c *Client) runCommand(ctx context.Context, a rebootArgs) error {
-	before, err := c.checkIdle(ctx, a.Node)
+func (c *Client) runSiteRebootCommand(ctx context.Context, a rebootArgs) error {
+	before, err := c.awaitDrainedAndIdle(ctx, a.Node)
 	if err != nil {
 		return err
 	}
 	if err := c.cfg.Command(ctx, a.Node, a.Template); err != nil || !before.IsDrainedBySession() {
 		return err
 	}
-	after, _ := c.cfg.WLM.Nodes(ctx, []string{a.Node}) // an outage is no fault of the node
+	after, _ := c.cfg.WLM.NodeStates(ctx, []string{a.Node}) // an outage is no fault of the node
 	if len(after) == 1 && after[0].Drained && !after[0].IsDrainedBySession() {
 		return lifecycle.Precondition.Errorf("the reason of the drain became %q while the command ran: "+
 			"the command must set no reason; resume the node by hand", after[0].Reason)
@@ -119,14 +119,14 @@ func (c *Client) runCommand(ctx context.Context, a rebootArgs) error {
 	return nil
 }
 
-// checkIdle returns a node's state, and refuses a node that somebody has resumed since the session last checked.
-func (c *Client) checkIdle(ctx context.Context, node string) (state crus.Node, err error) {
+// awaitDrainedAndIdle returns a node's state, and refuses a node that somebody has resumed since the session last checked.
+func (c *Client) awaitDrainedAndIdle(ctx context.Context, node string) (state crus.Node, err error) {
 	if c.cfg.WLM == nil {
 		return state, nil
 	}
 	const what, interval, timeout = "the node to be drained and idle", 5 * time.Second, 8 * time.Minute
 	err = lifecycle.Wait(ctx, what, interval, timeout, func(ctx context.Context) (bool, string, error) {
-		nodes, err := c.cfg.WLM.Nodes(ctx, []string{node})
+		nodes, err := c.cfg.WLM.NodeStates(ctx, []string{node})
 		switch {
 		case err != nil || len(nodes) != 1:
 			return false, "no answer", err
@@ -142,8 +142,8 @@ func (c *Client) checkIdle(ctx context.Context, node string) (state crus.Node, e
 	return state, lifecycle.CheckLease(ctx)
 }
 
-// setImage refuses management nodes, whose disks depend on their boot parameters.
-func (c *Client) setImage(ctx context.Context, xname string, image Image) error {
+// setBootImageInBSS refuses management nodes, whose disks depend on their boot parameters.
+func (c *Client) setBootImageInBSS(ctx context.Context, xname string, image Image) error {
 	update := func() error {
 		return bss.Update(ctx, c.cfg.BSS, xname, func(e *bss.Entry) error {
 			if strings.Contains(e.Params, "metal.") {

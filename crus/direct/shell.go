@@ -18,23 +18,23 @@ type Shell struct {
 	Host   lifecycle.Node // where Runner runs the scripts
 }
 
-// Command returns a function for Config.Command. The script finds the template's name in $IMAGE.
-func (s Shell) Command(script string) func(ctx context.Context, node, image string) error {
+// RebootFunc returns a function for Config.Command. The script finds the template's name in $IMAGE.
+func (s Shell) RebootFunc(script string) func(ctx context.Context, node, image string) error {
 	return func(ctx context.Context, node, image string) error {
 		_, err := s.runScript(ctx, "direct.command", script, node, image)
 		return err
 	}
 }
 
-// Image returns a function for Session.Image. The script prints the name of the running image.
-func (s Shell) Image(script string) func(ctx context.Context, node string) (string, error) {
+// RunningImageFunc returns a function for Session.Image. The script prints the name of the running image.
+func (s Shell) RunningImageFunc(script string) func(ctx context.Context, node string) (string, error) {
 	return func(ctx context.Context, node string) (string, error) {
 		return s.runCheckScript(ctx, "direct.image", script, node)
 	}
 }
 
-// Health returns a function for Session.Health.
-func (s Shell) Health(script string) func(ctx context.Context, node string) error {
+// HealthCheckFunc returns a function for Session.Health.
+func (s Shell) HealthCheckFunc(script string) func(ctx context.Context, node string) error {
 	return func(ctx context.Context, node string) error {
 		_, err := s.runCheckScript(ctx, "direct.health", script, node)
 		return err

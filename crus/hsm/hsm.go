@@ -69,16 +69,16 @@ func (c *Client) listMembers(ctx context.Context, label string) ([]string, error
 
 // Add implements [crus.Groups]. HSM takes one node at a time.
 func (c *Client) Add(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.WrapOp(c.setMembership(ctx, label, xnames, true), "hsm.Add")
+	return lifecycle.WrapOp(c.addOrRemoveMembers(ctx, label, xnames, true), "hsm.Add")
 }
 
 // Remove implements [crus.Groups]. HSM takes one node at a time.
 func (c *Client) Remove(ctx context.Context, label string, xnames []string) error {
-	return lifecycle.WrapOp(c.setMembership(ctx, label, xnames, false), "hsm.Remove")
+	return lifecycle.WrapOp(c.addOrRemoveMembers(ctx, label, xnames, false), "hsm.Remove")
 }
 
-// setMembership adds nodes to the group, or removes them.
-func (c *Client) setMembership(ctx context.Context, label string, xnames []string, in bool) error {
+// addOrRemoveMembers adds nodes to the group, or removes them.
+func (c *Client) addOrRemoveMembers(ctx context.Context, label string, xnames []string, in bool) error {
 	is, err := c.listMembers(ctx, label)
 	if err != nil {
 		return err

@@ -75,8 +75,8 @@ const callTimeout = time.Minute
 // maxListBytes limits the node names in one call of scontrol. An argument can have 128 KiB on Linux.
 const maxListBytes = 100_000
 
-// Nodes implements [crus.WLM].
-func (c *Client) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
+// NodeStates implements [crus.WLM].
+func (c *Client) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
 	nodes, err := c.readNodes(ctx, xnames)
 	return nodes, lifecycle.WrapOp(err, "slurm.Nodes")
 }
@@ -88,9 +88,9 @@ func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, erro
 	}
 	found := map[string]crus.Node{}
 	for _, list := range chunkNodeLists(names) {
-		out, err := c.showNodes(ctx, list)
+		out, err := c.scontrolShowNodes(ctx, list)
 		if err != nil && strings.Contains(out+err.Error(), " not found") { // some versions stop at an unknown node
-			out, err = c.showNodes(ctx)
+			out, err = c.scontrolShowNodes(ctx)
 		}
 		if err != nil {
 			return nil, err
@@ -114,19 +114,19 @@ func (c *Client) readNodes(ctx context.Context, ids []string) ([]crus.Node, erro
 	return nodes, nil
 }
 
-// showNodes returns one line for each node of a list, or for all nodes, also of hidden partitions.
-func (c *Client) showNodes(ctx context.Context, list ...string) (string, error) {
-	if err := c.checkVersion(ctx); err != nil {
+// scontrolShowNodes returns one line for each node of a list, or for all nodes, also of hidden partitions.
+func (c *Client) scontrolShowNodes(ctx context.Context, list ...string) (string, error) {
+	if err := c.checkMinSlurmVersion(ctx); err != nil {
 		return "", err
 	}
-	return c.runCommand(ctx, Show, append([]string{"-a", "-o", "show", "node"}, list...)...)
+	return c.runScontrolOrSqueue(ctx, Show, append([]string{"-a", "-o", "show", "node"}, list...)...)
 }
 
 // findNodesWithJobs returns which of the nodes have a job. A node with a suspended job has the state IDLE.
 func (c *Client) findNodesWithJobs(ctx context.Context, names []string) (map[string]bool, error) {
 	hasJobs := map[string]bool{}
 	for _, list := range chunkNodeLists(names) {
-		out, err := c.runCommand(ctx, Jobs, list)
+		out, err := c.runScontrolOrSqueue(ctx, Jobs, list)
 		if err != nil {
 			return nil, err
 		}
@@ -148,11 +148,11 @@ const oldestVersion = "22.05"
 
 var versionField = regexp.MustCompile(`\b\d\d\.\d\d\b`)
 
-func (c *Client) checkVersion(ctx context.Context) error {
+func (c *Client) checkMinSlurmVersion(ctx context.Context) error {
 	if c.isSupported.Load() {
 		return nil
 	}
-	out, err := c.runCommand(ctx, Show, "--version")
+	out, err := c.runScontrolOrSqueue(ctx, Show, "--version")
 	if err != nil {
 		return err
 	}
@@ -163,13 +163,13 @@ func (c *Client) checkVersion(ctx context.Context) error {
 	return nil
 }
 
-// Partition implements [crus.WLM]. With Config.Names the error is Invalid.
-func (c *Client) Partition(ctx context.Context, partition string) (nodes []string, err error) {
+// PartitionNodes implements [crus.WLM]. With Config.Names the error is Invalid.
+func (c *Client) PartitionNodes(ctx context.Context, partition string) (nodes []string, err error) {
 	const op = "slurm.Partition"
 	if c.cfg.Names != nil {
 		return nil, lifecycle.OpErrorf(lifecycle.Invalid, op, "this site names nodes by xnames: select them by a group")
 	}
-	out, err := c.showNodes(ctx)
+	out, err := c.scontrolShowNodes(ctx)
 	if err != nil {
 		return nil, lifecycle.WrapOp(err, op)
 	}
@@ -229,22 +229,22 @@ func chunkNodeLists(names []string) []string {
 
 // Drain implements [crus.WLM].
 func (c *Client) Drain(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.WrapOp(c.updateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "slurm.Drain")
+	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=DRAIN", "Reason="+reason), "slurm.Drain")
 }
 
 // Undrain implements [crus.WLM].
 func (c *Client) Undrain(ctx context.Context, xnames []string) error {
-	return lifecycle.WrapOp(c.updateNodes(ctx, xnames, "State=UNDRAIN"), "slurm.Undrain")
+	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=UNDRAIN"), "slurm.Undrain")
 }
 
 // Fail implements [crus.WLM].
 func (c *Client) Fail(ctx context.Context, xnames []string, reason string) error {
-	return lifecycle.WrapOp(c.updateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail")
+	return lifecycle.WrapOp(c.scontrolUpdateNodes(ctx, xnames, "State=FAIL", "Reason="+reason), "slurm.Fail")
 }
 
 // Resume implements [crus.WLM].
 func (c *Client) Resume(ctx context.Context, xnames []string) error {
-	err := c.updateNodes(ctx, xnames, "State=RESUME")
+	err := c.scontrolUpdateNodes(ctx, xnames, "State=RESUME")
 	var exit *lifecycle.ExitError
 	if errors.As(err, &exit) && strings.Contains(exit.Stderr, "Invalid node state") { // some were in service already; the others are now
 		nodes, looked := c.readNodes(ctx, xnames)
@@ -255,7 +255,7 @@ func (c *Client) Resume(ctx context.Context, xnames []string) error {
 	return lifecycle.WrapOp(err, "slurm.Resume")
 }
 
-func (c *Client) updateNodes(ctx context.Context, xnames []string, change ...string) error {
+func (c *Client) scontrolUpdateNodes(ctx context.Context, xnames []string, change ...string) error {
 	names, err := c.slurmNames(ctx, xnames)
 	if err != nil {
 		return err
@@ -264,14 +264,14 @@ func (c *Client) updateNodes(ctx context.Context, xnames []string, change ...str
 		return lifecycle.NotFound.Errorf("%s has no name in Slurm: correct Config.Names", xnames[i])
 	}
 	for _, list := range chunkNodeLists(names) {
-		if _, err := c.runCommand(ctx, Update, append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
+		if _, err := c.runScontrolOrSqueue(ctx, Update, append([]string{"update", "NodeName=" + list}, change...)...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *Client) runCommand(ctx context.Context, name string, args ...string) (string, error) {
+func (c *Client) runScontrolOrSqueue(ctx context.Context, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	var out bytes.Buffer

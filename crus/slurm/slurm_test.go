@@ -60,7 +60,7 @@ func TestNodes(t *testing.T) {
 	} {
 		tt.want.Name = "n1"
 		s := &cannedRunner{out: tt.line + "\n"}
-		nodes, err := slurm.New(slurm.Config{Runner: s}).Nodes(t.Context(), []string{"n1"})
+		nodes, err := slurm.New(slurm.Config{Runner: s}).NodeStates(t.Context(), []string{"n1"})
 		require.NoError(t, err)
 		require.Equal(t, []crus.Node{tt.want}, nodes, tt.line)
 	}
@@ -68,14 +68,14 @@ func TestNodes(t *testing.T) {
 
 func TestIdleNodeWithAJob(t *testing.T) {
 	s := &cannedRunner{out: "NodeName=n1 State=IDLE\nNodeName=n3 State=IDLE\n", jobs: "n[0-2]\n"}
-	nodes, err := slurm.New(slurm.Config{Runner: s}).Nodes(t.Context(), []string{"n1", "n3"})
+	nodes, err := slurm.New(slurm.Config{Runner: s}).NodeStates(t.Context(), []string{"n1", "n3"})
 	require.NoError(t, err)
 	require.True(t, nodes[0].Busy && !nodes[0].Idle, "%+v", nodes[0])
 	require.True(t, nodes[1].Idle)
 }
 
 func TestOldVersionsAreRefusedByName(t *testing.T) {
-	_, err := slurm.New(slurm.Config{Runner: &cannedRunner{version: "slurm 21.08.8-2"}}).Nodes(t.Context(), []string{"n1"})
+	_, err := slurm.New(slurm.Config{Runner: &cannedRunner{version: "slurm 21.08.8-2"}}).NodeStates(t.Context(), []string{"n1"})
 	require.ErrorIs(t, err, lifecycle.Invalid)
 	require.ErrorContains(t, err, "21.08.8")
 }
@@ -91,7 +91,7 @@ func TestErrors(t *testing.T) {
 		"something else": {lifecycle.Internal, lifecycle.Internal},
 	} {
 		c := slurm.New(slurm.Config{Runner: &cannedRunner{err: text}})
-		_, err := c.Nodes(t.Context(), []string{"n1"})
+		_, err := c.NodeStates(t.Context(), []string{"n1"})
 		require.Equal(t, want.read, lifecycle.KindOf(err), text)
 		require.Equal(t, want.write, lifecycle.KindOf(c.Drain(t.Context(), []string{"n1"}, "x")), text)
 	}

@@ -54,16 +54,16 @@ type suite struct {
 // listMembers returns the members as soon as the cluster responds, which may take an election.
 func (s suite) listMembers() []etcd.Member {
 	s.Helper()
-	return s.waitForMembers("an answer", func([]etcd.Member) bool { return true })
+	return s.waitForMembersCondition("an answer", func([]etcd.Member) bool { return true })
 }
 
 // waitAllHealthy waits until every member is healthy.
 func (s suite) waitAllHealthy() []etcd.Member {
 	s.Helper()
-	return s.waitForMembers("every member to be healthy", func(members []etcd.Member) bool { return etcd.FaultTolerance(members) == (len(members)-1)/2 })
+	return s.waitForMembersCondition("every member to be healthy", func(members []etcd.Member) bool { return etcd.FaultTolerance(members) == (len(members)-1)/2 })
 }
 
-func (s suite) waitForMembers(what string, holds func([]etcd.Member) bool) []etcd.Member {
+func (s suite) waitForMembersCondition(what string, holds func([]etcd.Member) bool) []etcd.Member {
 	s.Helper()
 	for end := time.Now().Add(waitTimeout); ; time.Sleep(pollInterval) {
 		members, err := s.c.Members(s.Context())
@@ -83,7 +83,7 @@ func (s suite) requireNoError(what string, err error) {
 	}
 }
 
-func (s suite) assertKind(what string, err error, want ...lifecycle.Kind) {
+func (s suite) assertErrorKind(what string, err error, want ...lifecycle.Kind) {
 	s.Helper()
 	for _, k := range want {
 		if lifecycle.KindOf(err) == k {
@@ -96,15 +96,15 @@ func (s suite) assertKind(what string, err error, want ...lifecycle.Kind) {
 func (s suite) testRejectsInvalidChanges(members []etcd.Member) {
 	s.Helper()
 	_, err := s.c.Add(s.Context(), "no URL")
-	s.assertKind("Add of a peer that is no URL", err, lifecycle.Invalid)
+	s.assertErrorKind("Add of a peer that is no URL", err, lifecycle.Invalid)
 	for end := time.Now().Add(waitTimeout); ; time.Sleep(100 * time.Millisecond) { // a cluster that has just started refuses all changes
 		_, err = s.c.Add(s.Context(), members[0].Peer)
 		if !errors.Is(err, lifecycle.Precondition) || time.Now().After(end) {
 			break
 		}
 	}
-	s.assertKind("Add of a peer URL that a member has", err, lifecycle.Conflict)
-	s.assertKind("Remove of an unknown ID", s.c.Remove(s.Context(), 12345), lifecycle.NotFound)
+	s.assertErrorKind("Add of a peer URL that a member has", err, lifecycle.Conflict)
+	s.assertErrorKind("Remove of an unknown ID", s.c.Remove(s.Context(), 12345), lifecycle.NotFound)
 	if after := s.listMembers(); len(after) != len(members) {
 		s.Errorf("refused calls changed the members from %v to %v", members, after)
 	}
@@ -115,8 +115,8 @@ func (s suite) testCanceledContext(members []etcd.Member) {
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
 	_, err := s.c.Members(ctx)
-	s.assertKind("Members under a canceled context", err, lifecycle.Canceled)
-	s.assertKind("Remove under a canceled context", s.c.Remove(ctx, members[0].ID), lifecycle.Canceled, lifecycle.Unknown)
+	s.assertErrorKind("Members under a canceled context", err, lifecycle.Canceled)
+	s.assertErrorKind("Remove under a canceled context", s.c.Remove(ctx, members[0].ID), lifecycle.Canceled, lifecycle.Unknown)
 	if after := s.listMembers(); len(after) != len(members) {
 		s.Errorf("a call under a canceled context changed the members from %v to %v", members, after)
 	}
@@ -126,7 +126,7 @@ func (s suite) testSnapshot() {
 	s.Helper()
 	var b bytes.Buffer
 	s.requireNoError("Snapshot", s.c.Snapshot(s.Context(), &b))
-	if _, err := etcd.CheckSnapshot(&b); err != nil {
+	if _, err := etcd.VerifySnapshotChecksum(&b); err != nil {
 		s.Errorf("Snapshot wrote an invalid snapshot: %v", err)
 	}
 	if err := s.c.Snapshot(s.Context(), fullDiskWriter{}); !errors.Is(err, errFull) {
@@ -146,7 +146,7 @@ var _ io.Writer = fullDiskWriter{}
 func (s suite) testRebuildMember(m etcd.Member) {
 	s.Helper()
 	for range 2 {
-		s.requireNoError("Leave", etcd.Leave(s.Context(), s.c, m))
+		s.requireNoError("Leave", etcd.RemoveMemberSafely(s.Context(), s.c, m))
 	}
 	for _, other := range s.listMembers() {
 		if other.ID == m.ID || other.Peer == m.Peer {
@@ -154,12 +154,12 @@ func (s suite) testRebuildMember(m etcd.Member) {
 		}
 	}
 	s.requireNoError("erase "+m.Name, s.nodes.Erase(m.Name))
-	joined, err := etcd.Join(s.Context(), s.c, m.Peer, m.ID)
+	joined, err := etcd.AddMemberIfAbsent(s.Context(), s.c, m.Peer, m.ID)
 	s.requireNoError("Join", err)
 	if joined.ID == m.ID || joined.ID == 0 || joined.Name != "" || joined.Peer != m.Peer {
 		s.Errorf("Join of %+v returned %+v, want another ID, the same peer URL and no name yet", m, joined)
 	}
-	again, err := etcd.Join(s.Context(), s.c, m.Peer, m.ID)
+	again, err := etcd.AddMemberIfAbsent(s.Context(), s.c, m.Peer, m.ID)
 	s.requireNoError("Join again", err)
 	if again.ID != joined.ID {
 		s.Errorf("a second Join added another member: %v, then %v", joined, again)
@@ -170,8 +170,8 @@ func (s suite) testRebuildMember(m etcd.Member) {
 	}
 	for _, other := range members {
 		if other.ID != joined.ID {
-			s.assertKind("CheckCanLeave of a second member", etcd.CheckCanLeave(members, other), lifecycle.Precondition)
-			s.assertKind("Remove of a second member", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
+			s.assertErrorKind("CheckCanLeave of a second member", etcd.CheckCanLeave(members, other), lifecycle.Precondition)
+			s.assertErrorKind("Remove of a second member", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
 		}
 	}
 	s.requireNoError("start "+m.Name, s.nodes.Start(m.Name))
@@ -190,7 +190,7 @@ func (s suite) testStoppedMember(members []etcd.Member) {
 	s.waitMemberDown(down)
 	for _, other := range members {
 		if other.ID != down.ID {
-			s.assertKind("Remove of a healthy member while another is down", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
+			s.assertErrorKind("Remove of a healthy member while another is down", s.c.Remove(s.Context(), other.ID), lifecycle.Precondition)
 		}
 	}
 	s.requireNoError("start "+down.Name, s.nodes.Start(down.Name))
@@ -208,7 +208,7 @@ func (s suite) testPausedMember(members []etcd.Member) {
 // waitMemberDown waits until the cluster reports exactly this member as unhealthy, with a reason.
 func (s suite) waitMemberDown(down etcd.Member) {
 	s.Helper()
-	s.waitForMembers("only "+down.String()+" to be down", func(members []etcd.Member) bool {
+	s.waitForMembersCondition("only "+down.String()+" to be down", func(members []etcd.Member) bool {
 		for _, m := range members {
 			if m.Healthy == (m.ID == down.ID) || m.Healthy != (m.Reason == "") {
 				return false
@@ -225,9 +225,9 @@ func (s suite) testWithoutQuorum(members []etcd.Member) {
 		s.requireNoError("stop "+m.Name, s.nodes.Stop(m.Name))
 	}
 	_, err := s.c.Members(s.Context())
-	s.assertKind("Members without a quorum", err, lifecycle.Unavailable)
+	s.assertErrorKind("Members without a quorum", err, lifecycle.Unavailable)
 	_, err = s.c.Add(s.Context(), "http://127.0.0.1:1")
-	s.assertKind("Add without a quorum", err, lifecycle.Unavailable, lifecycle.Precondition, lifecycle.Unknown)
+	s.assertErrorKind("Add without a quorum", err, lifecycle.Unavailable, lifecycle.Precondition, lifecycle.Unknown)
 	for _, m := range members[:2] {
 		s.requireNoError("start "+m.Name, s.nodes.Start(m.Name))
 	}

@@ -40,14 +40,14 @@ func New(cfg Config) *Client {
 	return &Client{cfg: cfg}
 }
 
-func (c *Client) loginConfig() etcdconn.Login {
+func (c *Client) tlsLoginConfig() etcdconn.Login {
 	return etcdconn.Login{Credentials: c.cfg.Credentials, Client: ClientCredential, CA: CACredential}
 }
 
 // dialEndpoint returns a client for one endpoint.
 func dialEndpoint(endpoint string, secure *tls.Config) (*clientv3.Client, error) {
-	cfg := etcdconn.NewConfig(endpoint)
-	if etcdconn.IsSecure(endpoint) {
+	cfg := etcdconn.NewFailFastConfig(endpoint)
+	if etcdconn.IsHTTPS(endpoint) {
 		cfg.TLS = secure
 	}
 	return clientv3.New(cfg)

@@ -48,7 +48,7 @@ func (c *Client) changeMembership(ctx context.Context, leaving uint64, send func
 	if i < 0 {
 		return lifecycle.Precondition.Errorf("no other member of the etcd cluster answers: repair the others first")
 	}
-	err = c.withClient(ctx, v.statuses[i].endpoint, v.tls, send)
+	err = c.withEndpointClient(ctx, v.statuses[i].endpoint, v.tls, send)
 	switch lifecycle.KindOf(err) {
 	case "", lifecycle.NotFound, lifecycle.Conflict, lifecycle.Precondition, lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated:
 		return err

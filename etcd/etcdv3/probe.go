@@ -37,7 +37,7 @@ type endpointStatus struct {
 
 // probeCluster probes every configured endpoint, and then the client URLs of members that no endpoint reached.
 func (c *Client) probeCluster(ctx context.Context) (clusterView, error) {
-	secure, err := c.loginConfig().TLS(ctx, c.cfg.Endpoints)
+	secure, err := c.tlsLoginConfig().LoadTLSConfig(ctx, c.cfg.Endpoints)
 	if err != nil {
 		return clusterView{}, err
 	}
@@ -104,7 +104,7 @@ func (c *Client) probeEndpoints(ctx context.Context, endpoints []string, secure 
 
 func (c *Client) probeEndpoint(ctx context.Context, endpoint string, secure *tls.Config) endpointStatus {
 	a := endpointStatus{endpoint: endpoint}
-	a.err = c.withClient(ctx, endpoint, secure, func(ctx context.Context, client *clientv3.Client) error {
+	a.err = c.withEndpointClient(ctx, endpoint, secure, func(ctx context.Context, client *clientv3.Client) error {
 		maintenance := clientv3.NewMaintenanceFromMaintenanceClient(etcdserverpb.NewMaintenanceClient(client.ActiveConnection()), client)
 		status, err := maintenance.Status(ctx, endpoint) // answers without a quorum too
 		if err != nil {
@@ -129,8 +129,8 @@ func (c *Client) probeEndpoint(ctx context.Context, endpoint string, secure *tls
 	return a
 }
 
-// withClient calls f with a client for one endpoint. Errors are classified as for a read.
-func (c *Client) withClient(ctx context.Context, endpoint string, secure *tls.Config, f func(context.Context, *clientv3.Client) error) error {
+// withEndpointClient calls f with a client for one endpoint. Errors are classified as for a read.
+func (c *Client) withEndpointClient(ctx context.Context, endpoint string, secure *tls.Config, f func(context.Context, *clientv3.Client) error) error {
 	client, err := dialEndpoint(endpoint, secure)
 	if err != nil {
 		return lifecycle.Invalid.Errorf("%w", err)
@@ -139,8 +139,8 @@ func (c *Client) withClient(ctx context.Context, endpoint string, secure *tls.Co
 	call, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
 	err = f(call, client)
-	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.Code(err) == codes.DeadlineExceeded) { // gRPC's timer may fire first
+	if err != nil && ctx.Err() == nil && (call.Err() != nil || etcdconn.GRPCCode(err) == codes.DeadlineExceeded) { // gRPC's timer may fire first
 		return lifecycle.Timeout.Errorf("no answer in %v", c.cfg.Timeout)
 	}
-	return c.loginConfig().ClassifyError(err)
+	return c.tlsLoginConfig().ClassifyError(err)
 }

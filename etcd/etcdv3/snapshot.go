@@ -35,12 +35,12 @@ func (c *Client) streamSnapshot(ctx context.Context, w io.Writer) error {
 	stream, err := client.SnapshotWithVersion(ctx)
 	if err == nil {
 		defer stream.Snapshot.Close()
-		_, err = etcd.CheckSnapshot(io.TeeReader(&idleTimeoutReader{stream.Snapshot, idle, c.cfg.Timeout}, w))
+		_, err = etcd.VerifySnapshotChecksum(io.TeeReader(&idleTimeoutReader{stream.Snapshot, idle, c.cfg.Timeout}, w))
 	}
 	if err != nil && errors.Is(context.Cause(ctx), silent) {
 		return silent
 	}
-	return c.loginConfig().ClassifyError(err)
+	return c.tlsLoginConfig().ClassifyError(err)
 }
 
 // idleTimeoutReader runs a timer while each Read waits.

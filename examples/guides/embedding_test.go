@@ -47,7 +47,7 @@ func newCSMSite(gateway string, etcdURLs []string) *ncn.Site {
 		Power:     power.Guard(ipmi.New(ipmi.Config{Credentials: secrets}), csm.NewLocks(cray)),
 		BSS:       bss.New(bss.Config{URL: gateway + "/apis/bss", Tokens: tokens}),
 		IMS:       csm.NewIMS(cray),
-		Kube:      kubeclient.Load(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
+		Kube:      kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "/etc/kubernetes/admin.conf"}),
 		Etcd:      etcdv3.New(etcdv3.Config{Endpoints: etcdURLs, Credentials: secrets}), // only for masters
 		CFS:       csm.NewCFS(cray),
 		CPS:       csm.NewCPS(cray),
@@ -60,7 +60,7 @@ func newKubernetesSite(nodes lifecycle.StaticInventory) *ncn.Site {
 	return &ncn.Site{
 		Inventory: nodes,
 		Exec:      sshrun.New(sshrun.Config{KeyFile: "id_ed25519", KnownHosts: "known_hosts"}),
-		Kube:      kubeclient.Load(kubeclient.Config{Kubeconfig: "kubeconfig"}),
+		Kube:      kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: "kubeconfig"}),
 		Journal:   journal.NewDir("journal"),
 	}
 }

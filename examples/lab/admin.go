@@ -36,23 +36,23 @@ type Lock struct {
 func (l *Lab) newControlHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /lab/{$}", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, labInfo{l.dir}) })
-	mux.HandleFunc("GET /lab/check", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, newCheckResponse(l.Violations())) })
+	mux.HandleFunc("GET /lab/check", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, newViolationsResponse(l.Violations())) })
 	mux.HandleFunc("GET /lab/nodes", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, map[string]any{"nodes": l.Nodes()}) })
 	mux.HandleFunc("GET /lab/fault", func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, map[string]any{"unfired": append([]string{}, l.cluster.UnfiredFaults()...)})
 	})
 	mux.HandleFunc("POST /lab/fault", handleJSON(`{"op":"power.set","host":"ncn-w001","kind":"ignore"}`, l.InjectFault))
 	const budget = `{"namespace":"services","name":"web","labels":{"app":"web"},"maxUnavailable":"0"}`
-	mux.HandleFunc("POST /lab/budget", handleJSON(budget, l.addBudget))
-	mux.HandleFunc("DELETE /lab/budget", handleJSON(budget, l.removeBudget))
+	mux.HandleFunc("POST /lab/budget", handleJSON(budget, l.addDisruptionBudget))
+	mux.HandleFunc("DELETE /lab/budget", handleJSON(budget, l.removeDisruptionBudget))
 	const cordon = `{"node":"ncn-w001","by":"ops"}`
 	mux.HandleFunc("POST /lab/cordon", handleJSON(cordon, l.cordonNode))
 	mux.HandleFunc("DELETE /lab/cordon", handleJSON(cordon, l.uncordonNode))
 	const lock = `{"node":"ncn-w001","by":"alice","why":"firmware update"}`
 	mux.HandleFunc("POST /lab/lock", handleJSON(lock, l.lockBMC))
 	mux.HandleFunc("DELETE /lab/lock", handleJSON(lock, l.unlockBMC))
-	mux.HandleFunc("POST /lab/replace", handleJSON(`{"node":"ncn-w001","part":"disks"}`, l.replacePart))
-	mux.HandleFunc("POST /lab/break", handleJSON(`{"image":"ncn-images/k8s/0.1.110"}`, l.breakImage))
+	mux.HandleFunc("POST /lab/replace", handleJSON(`{"node":"ncn-w001","part":"disks"}`, l.replaceBoardOrDisks))
+	mux.HandleFunc("POST /lab/break", handleJSON(`{"image":"ncn-images/k8s/0.1.110"}`, l.makeImageUnbootable))
 	return mux
 }
 
@@ -81,7 +81,7 @@ func handleJSON[T any](example string, open func(T) error) http.HandlerFunc {
 
 var intOrPercentPattern = regexp.MustCompile(`^[0-9]{1,6}%?$`)
 
-func (l *Lab) addBudget(b Budget) error {
+func (l *Lab) addDisruptionBudget(b Budget) error {
 	if b.Name == "" || !intOrPercentPattern.MatchString(b.MaxUnavailable+b.MinAvailable) || b.MaxUnavailable != "" && b.MinAvailable != "" {
 		return lifecycle.Invalid.Errorf("give a name, and one of maxUnavailable and minAvailable, such as \"0\" or \"50%%\"")
 	}
@@ -92,13 +92,13 @@ func (l *Lab) addBudget(b Budget) error {
 	return nil
 }
 
-func (l *Lab) removeBudget(b Budget) error {
+func (l *Lab) removeDisruptionBudget(b Budget) error {
 	l.cluster.Kubernetes().RemoveBudget(cmp.Or(b.Namespace, "default"), b.Name)
 	return nil
 }
 
 func (l *Lab) cordonNode(c Cordon) error {
-	if err := l.checkKubernetesNode(c.Node); err != nil {
+	if err := l.checkKubernetesNodeExists(c.Node); err != nil {
 		return err
 	}
 	l.cluster.Kubernetes().Cordon(c.Node, c.By)
@@ -106,14 +106,14 @@ func (l *Lab) cordonNode(c Cordon) error {
 }
 
 func (l *Lab) uncordonNode(c Cordon) error {
-	if err := l.checkKubernetesNode(c.Node); err != nil {
+	if err := l.checkKubernetesNodeExists(c.Node); err != nil {
 		return err
 	}
 	l.cluster.Kubernetes().Uncordon(c.Node)
 	return nil
 }
 
-func (l *Lab) checkKubernetesNode(node string) error {
+func (l *Lab) checkKubernetesNodeExists(node string) error {
 	if _, ok := l.cluster.Kubernetes().Node(node); !ok {
 		return lifecycle.Invalid.Errorf("there is no node %q in the lab's Kubernetes", node)
 	}

@@ -63,6 +63,6 @@ func newCertificate(c, parent *x509.Certificate, parentKey *ecdsa.PrivateKey) (*
 	return signed, key, err
 }
 
-func (a *certificateAuthority) serverConfig() *tls.Config {
+func (a *certificateAuthority) serverTLSConfig() *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{a.leaf}, MinVersion: tls.VersionTLS12}
 }

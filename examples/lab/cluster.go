@@ -14,7 +14,7 @@ import (
 	"github.com/ncnkit/lifecycle/fakes"
 )
 
-func (c *Config) validate() error {
+func (c *Config) setDefaultsAndValidate() error {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
@@ -46,18 +46,18 @@ func (c *Config) validate() error {
 	return nil
 }
 
-// scaleDuration divides a duration of real machines by the lab's speed. The result is at least 1 ms, because other packages take 0 to
+// divideBySpeed divides a duration of real machines by the lab's speed. The result is at least 1 ms, because other packages take 0 to
 // mean their default.
-func (c *Config) scaleDuration(d time.Duration) time.Duration {
+func (c *Config) divideBySpeed(d time.Duration) time.Duration {
 	return max(time.Duration(float64(d)/c.Speed), time.Millisecond)
 }
 
-// createCluster makes the fake cluster, and returns the dump that SLS answers with. Without a dump sls is nil, and SLS answers with
+// createFakeCluster makes the fake cluster, and returns the dump that SLS answers with. Without a dump sls is nil, and SLS answers with
 // the cluster's own nodes.
-func (l *Lab) createCluster() (sls []byte, err error) {
+func (l *Lab) createFakeCluster() (sls []byte, err error) {
 	layout := fakes.Layout{
-		POST: l.cfg.scaleDuration(90 * time.Second), Boot: l.cfg.scaleDuration(4 * time.Minute),
-		Erase: l.cfg.scaleDuration(2 * time.Second), PowerDelay: l.cfg.scaleDuration(3 * time.Second), Pace: l.cfg.Speed,
+		POST: l.cfg.divideBySpeed(90 * time.Second), Boot: l.cfg.divideBySpeed(4 * time.Minute),
+		Erase: l.cfg.divideBySpeed(2 * time.Second), PowerDelay: l.cfg.divideBySpeed(3 * time.Second), Pace: l.cfg.Speed,
 		Masters: l.cfg.Masters, Workers: l.cfg.Workers, Storage: l.cfg.Storage, Compute: 40, Release: l.cfg.Release,
 	}
 	for _, n := range l.cfg.Nodes {
@@ -77,7 +77,7 @@ func (l *Lab) createCluster() (sls []byte, err error) {
 	compute.CreateGroup("nodes-to-upgrade", compute.Nodes()...)
 	compute.CreateGroup("nodes-currently-upgrading")
 	compute.CreateGroup("nodes-that-failed")
-	compute.CreateTemplate("my-bos-session-template", "nodes-to-upgrade")
+	compute.CreateBOSTemplate("my-bos-session-template", "nodes-to-upgrade")
 	if l.nodes, err = l.cluster.Nodes(context.Background()); err != nil {
 		return nil, err
 	}

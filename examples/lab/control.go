@@ -75,8 +75,8 @@ func writeJSON(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// newCheckResponse returns the body that GET /lab/check answers with.
-func newCheckResponse(breaches []fakes.Violation) any {
+// newViolationsResponse returns the body that GET /lab/check answers with.
+func newViolationsResponse(breaches []fakes.Violation) any {
 	type breach struct {
 		Invariant string `json:"invariant"`
 		Detail    string `json:"detail"`
@@ -103,11 +103,11 @@ func (l *Lab) Nodes() []Node {
 func (l *Lab) readNodeState(n lifecycle.Node) Node {
 	m := l.cluster.Machine(n.Name)
 	is := Node{Name: n.Name, Generation: m.Generation(), BootID: m.BootID(), Image: readBootedImage(m), Armed: true}
-	for line := range strings.Lines(l.cluster.Snapshot(n.Name)) {
+	for line := range strings.Lines(l.cluster.DescribeNodeState(n.Name)) {
 		line = strings.TrimSuffix(line, "\n")
 		_, _ = fmt.Sscanf(line, "power %s up %t finished %t", &is.Power, &is.Up, &is.Finished)
 		if params, ok := strings.CutPrefix(line, "params "); ok {
-			is.Armed = bss.IsArmed(bss.Entry{Params: params})
+			is.Armed = bss.IsDiskWipeArmed(bss.Entry{Params: params})
 		}
 	}
 	return is
@@ -135,7 +135,7 @@ var (
 
 // InjectFault arms a fault. The error is Invalid for a fault that cannot happen in a lab.
 func (l *Lab) InjectFault(f Fault) error {
-	if err := l.checkFault(f); err != nil {
+	if err := l.validateFault(f); err != nil {
 		return lifecycle.WrapOp(err, "lab.InjectFault")
 	}
 	match := fakes.Match{Op: f.Op, Host: f.Host, Name: f.Name, Count: f.Count, Skip: f.After}
@@ -164,7 +164,7 @@ func (l *Lab) InjectFault(f Fault) error {
 	return nil
 }
 
-func (l *Lab) checkFault(f Fault) error {
+func (l *Lab) validateFault(f Fault) error {
 	invalid := func(format string, args ...any) error {
 		return lifecycle.Invalid.Errorf(format, args...)
 	}

@@ -41,7 +41,7 @@ const (
 	backupsDir         = "backups"
 )
 
-// accessInfo has the addresses, keys and passwords that writeFiles writes for programs.
+// accessInfo has the addresses, keys and passwords that writeSiteAndAccessFiles writes for programs.
 type accessInfo struct {
 	gateway        string
 	handler        http.Handler   // of the gateway
@@ -71,8 +71,8 @@ func randomHex(n int) string {
 	return hex.EncodeToString(b)
 }
 
-// openDir makes the directory, and refuses one that another lab serves.
-func (l *Lab) openDir(ctx context.Context) error {
+// createDirUnlessInUse makes the directory, and refuses one that another lab serves.
+func (l *Lab) createDirUnlessInUse(ctx context.Context) error {
 	dir, err := filepath.Abs(l.cfg.Dir)
 	if err != nil {
 		return lifecycle.Invalid.Errorf("%q is no directory: %w", l.cfg.Dir, err)
@@ -132,8 +132,8 @@ func loadOrCreateClientKey(path string) (ssh.Signer, error) {
 	return ssh.NewSignerFromKey(private)
 }
 
-// writeFiles writes all files for programs. The site file comes last, because programs find the other files by the site file.
-func (l *Lab) writeFiles(f accessInfo) error {
+// writeSiteAndAccessFiles writes all files for programs. The site file comes last, because programs find the other files by the site file.
+func (l *Lab) writeSiteAndAccessFiles(f accessInfo) error {
 	known, err := l.renderKnownHosts(f.ssh)
 	if err != nil {
 		return err
@@ -144,7 +144,7 @@ func (l *Lab) writeFiles(f accessInfo) error {
 	}
 	text, err := yaml.Marshal(l.buildSiteFile(f))
 	if l.cfg.Stock {
-		text, err = l.writeMasterFiles(known)
+		text, err = l.writeMasterFilesAndRenderSite(known)
 	}
 	if err != nil {
 		return err
@@ -155,8 +155,8 @@ func (l *Lab) writeFiles(f accessInfo) error {
 		writeFileIfChanged(filepath.Join(l.dir, credentialsFile), append(credentials, '\n')),
 		writeFileIfChanged(filepath.Join(l.dir, kubeconfigFile), f.kubeconfig),
 		writeFileIfChanged(filepath.Join(l.dir, serviceAccountFile), []byte(f.serviceAccount.Reveal())),
-		writeFileIfChanged(filepath.Join(l.dir, docsFile), fakes.RPM("docs-csm", "1.5.12", "1", "noarch")),
-		writeFileIfChanged(l.ServerFile(), f.issuer.renderServerConfig()),
+		writeFileIfChanged(filepath.Join(l.dir, docsFile), fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch")),
+		writeFileIfChanged(l.ServerConfigPath(), f.issuer.renderServerConfig()),
 		writeFileIfChanged(l.SiteFile(), text),
 	)
 }
@@ -180,8 +180,8 @@ func (l *Lab) buildSiteFile(f accessInfo) site.File {
 		Journal:     journalDir,
 		BMCs:        bmcs,
 		Nodes:       l.nodeAddresses(),
-		Settle:      site.Duration{Duration: l.cfg.scaleInterval(10 * time.Second)},
-		Poll:        site.Duration{Duration: l.cfg.scaleInterval(20 * time.Second)},
+		Settle:      site.Duration{Duration: l.cfg.scaleAndClampInterval(10 * time.Second)},
+		Poll:        site.Duration{Duration: l.cfg.scaleAndClampInterval(20 * time.Second)},
 	}
 }
 
@@ -194,10 +194,10 @@ func (l *Lab) nodeAddresses() map[string]site.Node {
 	return nodes
 }
 
-// scaleInterval divides a waiting time of programs by the lab's speed. The result is at least 20 ms, so that programs do not flood
+// scaleAndClampInterval divides a waiting time of programs by the lab's speed. The result is at least 20 ms, so that programs do not flood
 // the lab, and at most 5 s, as at a real site.
-func (c *Config) scaleInterval(d time.Duration) time.Duration {
-	return min(max(c.scaleDuration(d), 20*time.Millisecond), 5*time.Second)
+func (c *Config) scaleAndClampInterval(d time.Duration) time.Duration {
+	return min(max(c.divideBySpeed(d), 20*time.Millisecond), 5*time.Second)
 }
 
 // renderKnownHosts lists the present host keys under the nodes' names and addresses, as ncn/sshrun looks them up.

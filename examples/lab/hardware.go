@@ -17,7 +17,7 @@ type BrokenImage struct {
 	Image string `json:"image"` // path in S3, such as "ncn-images/k8s/0.1.110"
 }
 
-func (l *Lab) replacePart(r Replacement) error {
+func (l *Lab) replaceBoardOrDisks(r Replacement) error {
 	m := l.cluster.Machine(r.Node)
 	switch {
 	case m == nil:
@@ -31,7 +31,7 @@ func (l *Lab) replacePart(r Replacement) error {
 	return lifecycle.Invalid.Errorf(`the part %q is unknown: want "board" or "disks"`, r.Part)
 }
 
-func (l *Lab) breakImage(b BrokenImage) error {
+func (l *Lab) makeImageUnbootable(b BrokenImage) error {
 	if !strings.HasPrefix(b.Image, "ncn-images/") && !strings.HasPrefix(b.Image, "boot-images/") {
 		return lifecycle.Invalid.Errorf("the image %q is no path below ncn-images or boot-images", b.Image)
 	}

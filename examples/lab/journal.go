@@ -34,8 +34,8 @@ func (j *labJournal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.R
 	return slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool { return slices.Contains(j.endedRuns, h.Run) }), err
 }
 
-// checkRecordsReadable returns a breach of I14 for each run whose records cannot be read.
-func (j *labJournal) checkRecordsReadable(ctx context.Context) []fakes.Violation {
+// unreadableRunViolations returns a breach of I14 for each run whose records cannot be read.
+func (j *labJournal) unreadableRunViolations(ctx context.Context) []fakes.Violation {
 	heads, err := j.Find(ctx, lifecycle.Query{})
 	if err != nil {
 		return []fakes.Violation{newJournalViolation(err)}

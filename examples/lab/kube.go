@@ -19,7 +19,7 @@ func (l *Lab) serveKube(ctx context.Context, f *accessInfo) error {
 	}
 	f.kubeToken = lifecycle.NewSecret(randomHex(16))
 	api := fakekube.New(fakekube.Config{Cluster: l.cluster, Token: f.kubeToken, OnEvent: l.wire.recordKubeRequest})
-	url, err := l.startHTTPServer(ctx, api, ca.serverConfig())
+	url, err := l.startHTTPServer(ctx, api, ca.serverTLSConfig())
 	l.closers = append(l.closers, func() error { api.Close(); return nil })
 	f.kubeconfig = fakekube.Kubeconfig(url, f.kubeToken, ca.root)
 	return err
@@ -33,19 +33,19 @@ func (r *eventRecorder) recordKubeRequest(e fakekube.Event) {
 	}
 	d := &HTTPDetail{Method: e.Method, Path: e.Path, Status: e.Status}
 	if e.Verb != "get" && e.Verb != "watch" && e.Body != "" {
-		d.Body = asJSON(e.Body)
+		d.Body = rawOrQuotedJSON(e.Body)
 	}
-	r.recordEvent(Event{Source: Kubernetes, Node: r.nodeOf(e), What: e.Verb + " " + e.Resource, HTTP: d})
+	r.recordEvent(Event{Source: Kubernetes, Node: r.nodeOfKubeRequest(e), What: e.Verb + " " + e.Resource, HTTP: d})
 }
 
-// nodeOf returns the node that a request names, or the node of the pod that a request evicted or deleted. nodeOf returns ""
+// nodeOfKubeRequest returns the node that a request names, or the node of the pod that a request evicted or deleted. nodeOfKubeRequest returns ""
 // when the node is not known.
-func (r *eventRecorder) nodeOf(e fakekube.Event) string {
+func (r *eventRecorder) nodeOfKubeRequest(e fakekube.Event) string {
 	path, _, _ := strings.Cut(e.Path, "?")
 	words := strings.Split(strings.TrimPrefix(path, "/api/v1/"), "/")
 	switch {
 	case len(words) >= 2 && words[0] == "nodes":
-		return r.knownNodeName(words[1])
+		return r.nodeNameIfKnown(words[1])
 	case e.Method != http.MethodPost && e.Method != http.MethodDelete || len(words) < 4 || words[2] != "pods":
 		return ""
 	}

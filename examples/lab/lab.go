@@ -89,13 +89,13 @@ func Start(ctx context.Context, cfg Config) (*Lab, error) {
 }
 
 func (l *Lab) start(ctx context.Context) error {
-	if err := l.cfg.validate(); err != nil {
+	if err := l.cfg.setDefaultsAndValidate(); err != nil {
 		return err
 	}
-	if err := l.openDir(ctx); err != nil {
+	if err := l.createDirUnlessInUse(ctx); err != nil {
 		return err
 	}
-	sls, err := l.createCluster()
+	sls, err := l.createFakeCluster()
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (l *Lab) start(ctx context.Context) error {
 		return err
 	}
 	l.journal = openJournal(ctx, filepath.Join(l.dir, journalDir))
-	l.cluster.WatchStores(l.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}))
+	l.cluster.SetStoresForChecks(l.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}))
 	if l.wire, err = newEventRecorder(filepath.Join(l.dir, wireFile), l.cluster, l.cfg.Log); err != nil {
 		return err
 	}
@@ -115,10 +115,10 @@ func (l *Lab) start(ctx context.Context) error {
 	for _, serve := range []func() error{
 		func() error { return l.serveSSH(f) },
 		func() error { return l.serveBMCs(f) },
-		func() error { return l.serveHTTP(ctx, f, sls) },
+		func() error { return l.serveAPIGateway(ctx, f, sls) },
 		func() error { return l.serveKube(ctx, f) },
 		func() error { return l.serveEtcd(f) },
-		func() error { return l.serveStock(ctx, f) },
+		func() error { return l.serveStockCSMServices(ctx, f) },
 	} {
 		if err := serve(); err != nil {
 			return err
@@ -128,10 +128,10 @@ func (l *Lab) start(ctx context.Context) error {
 		l.cluster.RegisterSecret(s.Password)
 	}
 	l.cluster.RegisterSecret(f.kubeToken.Reveal())
-	if err := l.writeFiles(*f); err != nil {
+	if err := l.writeSiteAndAccessFiles(*f); err != nil {
 		return err
 	}
-	l.work.Go(l.advanceClock)
+	l.work.Go(l.runClockLoop)
 	return nil
 }
 
@@ -152,8 +152,8 @@ func (l *Lab) Close() error {
 // SiteFile returns the path of the site file, which package site loads.
 func (l *Lab) SiteFile() string { return filepath.Join(l.dir, siteFile) }
 
-// ServerFile returns the path of the configuration with which examples/server serves the lab.
-func (l *Lab) ServerFile() string { return filepath.Join(l.dir, serverFile) }
+// ServerConfigPath returns the path of the configuration with which examples/server serves the lab.
+func (l *Lab) ServerConfigPath() string { return filepath.Join(l.dir, serverFile) }
 
 // EventsFile returns the path of wire.jsonl, the record of all requests and of all changes of machines. [ReadEvents] reads this
 // file.
@@ -165,17 +165,17 @@ func (l *Lab) Cluster() *fakes.Cluster { return l.cluster }
 // Violations returns the violations of the library's invariants up to now. Violations judges by what the fake cluster saw, by the runs
 // in Dir/journal, and by the backups in Dir/backups. An armed node is not a violation while the journal has a run for the node that
 // is open or that asked for a person. A run whose records cannot be read violates I14. Violations leaves out the invariants
-// that cannot be judged from outside a program: see [fakes.Cluster.WatchStores].
+// that cannot be judged from outside a program: see [fakes.Cluster.SetStoresForChecks].
 func (l *Lab) Violations() []fakes.Violation {
-	return slices.Concat(l.journal.checkRecordsReadable(context.Background()), l.wire.checkQuorumLoss(), l.cluster.Check())
+	return slices.Concat(l.journal.unreadableRunViolations(context.Background()), l.wire.quorumLossViolations(), l.cluster.Check())
 }
 
-// advanceClock moves the cluster's time on, so that machines boot while no program asks, and records the changes of machines.
-func (l *Lab) advanceClock() {
+// runClockLoop moves the cluster's time on, so that machines boot while no program asks, and records the changes of machines.
+func (l *Lab) runClockLoop() {
 	ticker := time.NewTicker(50 * time.Millisecond)
 	defer ticker.Stop()
 	for {
-		l.cluster.Advance()
+		l.cluster.RunDueTimers()
 		l.wire.recordStateChanges()
 		select {
 		case <-ticker.C:
@@ -266,7 +266,7 @@ func (l *Lab) serveEtcd(f *accessInfo) error {
 	return nil
 }
 
-func (l *Lab) serveHTTP(ctx context.Context, f *accessInfo, sls []byte) error {
+func (l *Lab) serveAPIGateway(ctx context.Context, f *accessInfo, sls []byte) error {
 	cred := credential{Username: "admin-client", Password: randomHex(16)}
 	services := fakehttp.New(fakehttp.Config{
 		Cluster: l.cluster, SLS: sls, OnEvent: l.wire.recordHTTPRequest,
@@ -293,7 +293,7 @@ func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure 
 		return "", lifecycle.Unavailable.Errorf("listen on loopback: %w", err)
 	}
 	srv := &http.Server{
-		Handler:           l.trackRequests(handler),
+		Handler:           l.trackInFlightRequests(handler),
 		BaseContext:       func(net.Listener) context.Context { return l.base },
 		ReadHeaderTimeout: 10 * time.Second,
 		ErrorLog:          slog.NewLogLogger(l.cfg.Log.Handler(), slog.LevelDebug),
@@ -308,8 +308,8 @@ func (l *Lab) startHTTPServer(ctx context.Context, handler http.Handler, secure 
 	return "https://" + listener.Addr().String(), nil
 }
 
-// trackRequests counts the requests that next is answering, so that Close can wait for them. After Close, counted answers 503.
-func (l *Lab) trackRequests(next http.Handler) http.Handler {
+// trackInFlightRequests counts the requests that next is answering, so that Close can wait for them. After Close, counted answers 503.
+func (l *Lab) trackInFlightRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.mu.Lock()
 		closed := l.closed

@@ -332,7 +332,7 @@ func (w wireLog) checkBSS(t *testing.T) {
 		var p bss.Entry
 		require.NoError(t, json.Unmarshal(e.HTTP.Body, &p))
 		require.Equal(t, []string{w.node.XName}, p.Hosts)
-		armed = append(armed, bss.IsArmed(p))
+		armed = append(armed, bss.IsDiskWipeArmed(p))
 		next := w.findEvent(t, i+1, func(e lab.Event) bool { return e.Source == lab.HTTP && e.Node == w.node.Name })
 		require.Equal(t, http.MethodGet, w.events[next].HTTP.Method, "each write is read back")
 		require.Equal(t, http.StatusOK, w.events[next].HTTP.Status)
@@ -607,7 +607,7 @@ func TestViolationsUseTheJournal(t *testing.T) {
 
 	other, err := s.NCN.Inventory.Node(t.Context(), "ncn-w002")
 	require.NoError(t, err)
-	require.NoError(t, bss.Arm(t.Context(), s.NCN.BSS, other.XName))
+	require.NoError(t, bss.ArmDiskWipe(t.Context(), s.NCN.BSS, other.XName))
 	require.True(t, fetchNode(t, s, other.Name).Armed)
 	want := fakes.Violation{Invariant: "I7", Detail: "ncn-w002 is armed (metal.no-wipe is not 1), and no run is responsible for it"}
 	require.Equal(t, []fakes.Violation{want}, l.Violations())

@@ -46,7 +46,7 @@ func (b *fakeBucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		b.assumeRole(w, r)
 	case r.Header.Get("Authorization") == "":
 		writeS3Error(w, http.StatusForbidden, "AccessDenied")
-	case !isSignedBy(r, b.user) && !isSignedBy(r, b.role):
+	case !hasValidSigV4(r, b.user) && !hasValidSigV4(r, b.role):
 		writeS3Error(w, http.StatusForbidden, "SignatureDoesNotMatch")
 	case name != bucketName:
 		writeS3Error(w, http.StatusNotFound, "NoSuchBucket")
@@ -135,8 +135,8 @@ func writeS3Error(w http.ResponseWriter, status int, code string) {
 
 var signatureV4 = regexp.MustCompile(`^AWS4-HMAC-SHA256 Credential=([^/]+)/([^,]+), ?SignedHeaders=([^,]+), ?Signature=(\w+)$`)
 
-// isSignedBy verifies a request's Signature Version 4, but neither its time nor the hash of its body.
-func isSignedBy(r *http.Request, keys credential) bool {
+// hasValidSigV4 verifies a request's Signature Version 4, but neither its time nor the hash of its body.
+func hasValidSigV4(r *http.Request, keys credential) bool {
 	match := signatureV4.FindStringSubmatch(r.Header.Get("Authorization"))
 	if match == nil || match[1] != keys.Username {
 		return false

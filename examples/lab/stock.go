@@ -42,17 +42,17 @@ func (f *accessInfo) serveSecureEtcd(world *fakes.Cluster) (*fakeetcd.Server, er
 	world.RegisterSecret(ca.keyPEM)
 	// docs-csm, operations/kubernetes/Cert_Renewal_for_Kubernetes_and_Bare_Metal_EtcD.md
 	data := map[string]string{"ca.crt": ca.rootPEM, "tls.crt": ca.leafPEM, "tls.key": ca.keyPEM}
-	if err := setSecret(world, "kube-system", "kube-etcdbackup-etcd", data); err != nil {
+	if err := setKubernetesSecret(world, "kube-system", "kube-etcdbackup-etcd", data); err != nil {
 		return nil, err
 	}
-	config := ca.serverConfig()
+	config := ca.serverTLSConfig()
 	config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
 	config.ClientCAs.AddCert(ca.root)
 	return fakeetcd.ServeTLS(world, config)
 }
 
-// serveStock serves the gateway over TLS and S3, creates their Secrets, and locks all nodes.
-func (l *Lab) serveStock(ctx context.Context, f *accessInfo) (err error) {
+// serveStockCSMServices serves the gateway over TLS and S3, creates their Secrets, and locks all nodes.
+func (l *Lab) serveStockCSMServices(ctx context.Context, f *accessInfo) (err error) {
 	if !l.cfg.Stock {
 		return nil
 	}
@@ -60,7 +60,7 @@ func (l *Lab) serveStock(ctx context.Context, f *accessInfo) (err error) {
 	if s.platformCA, err = newCertificateAuthority("platform"); err != nil {
 		return err
 	}
-	if s.gateway, err = l.startHTTPServer(ctx, f.handler, s.platformCA.serverConfig()); err != nil {
+	if s.gateway, err = l.startHTTPServer(ctx, f.handler, s.platformCA.serverTLSConfig()); err != nil {
 		return err
 	}
 	bucket := newBucket(dirstore.New(dirstore.Config{Dir: filepath.Join(l.dir, backupsDir)}), f.handler)
@@ -86,10 +86,10 @@ func (l *Lab) serveStock(ctx context.Context, f *accessInfo) (err error) {
 
 // SetSecret creates or replaces a Secret in the lab's Kubernetes, as an administrator does.
 func (l *Lab) SetSecret(namespace, name string, data map[string]string) error {
-	return setSecret(l.cluster, namespace, name, data)
+	return setKubernetesSecret(l.cluster, namespace, name, data)
 }
 
-func setSecret(world *fakes.Cluster, namespace, name string, data map[string]string) error {
+func setKubernetesSecret(world *fakes.Cluster, namespace, name string, data map[string]string) error {
 	encoded := map[string][]byte{}
 	for key, value := range data {
 		encoded[key] = []byte(value)
@@ -104,8 +104,8 @@ func setSecret(world *fakes.Cluster, namespace, name string, data map[string]str
 	return world.Kubernetes().SetObject(kube.Object{JSON: text})
 }
 
-// writeMasterFiles writes the files that a program finds on a master, and returns a site file.
-func (l *Lab) writeMasterFiles(knownHosts []byte) ([]byte, error) {
+// writeMasterFilesAndRenderSite writes the files that a program finds on a master, and returns a site file.
+func (l *Lab) writeMasterFilesAndRenderSite(knownHosts []byte) ([]byte, error) {
 	key, err := os.ReadFile(filepath.Join(l.dir, keyFile))
 	if err != nil {
 		return nil, err
@@ -153,13 +153,13 @@ func (l *Lab) RewriteSiteFile(siteFile []byte) ([]byte, error) {
 	for _, endpoint := range l.access.etcd {
 		f.Etcd = append(f.Etcd, replaceHost(member, endpoint))
 	}
-	for _, path := range f.Paths() {
+	for _, path := range f.LocalPathFields() {
 		if filepath.IsAbs(*path) {
 			*path = filepath.Join(l.dir, masterDir, *path)
 		}
 	}
 	f.Nodes = l.nodeAddresses()
-	f.Settle.Duration, f.Poll.Duration = l.cfg.scaleInterval(10*time.Second), l.cfg.scaleInterval(20*time.Second)
+	f.Settle.Duration, f.Poll.Duration = l.cfg.scaleAndClampInterval(10*time.Second), l.cfg.scaleAndClampInterval(20*time.Second)
 	return yaml.Marshal(f)
 }
 

@@ -227,7 +227,7 @@ func (r *eventRecorder) recordStateChangesLocked() {
 	}
 	for _, m := range r.cluster.Machines() {
 		was := r.seen[m.Name()]
-		is := machineState{m.Up(), m.BootID(), m.Generation()}
+		is := machineState{m.IsUp(), m.BootID(), m.Generation()}
 		if is == was {
 			continue
 		}
@@ -246,9 +246,9 @@ func (r *eventRecorder) recordStateChangesLocked() {
 	}
 }
 
-// checkQuorumLoss returns a breach for etcd if etcd has failed since the lab started, and a breach for Ceph if Ceph has. A cluster that
+// quorumLossViolations returns a breach for etcd if etcd has failed since the lab started, and a breach for Ceph if Ceph has. A cluster that
 // could not do without one node in the beginning causes no breach.
-func (r *eventRecorder) checkQuorumLoss() (breaches []fakes.Violation) {
+func (r *eventRecorder) quorumLossViolations() (breaches []fakes.Violation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.first != nil && r.first.Masters > 0 && r.least.Masters < 0 {
@@ -321,23 +321,23 @@ func (r *eventRecorder) recordHTTPRequest(e fakehttp.Event) {
 	}
 	node := r.xnames[u.Query().Get("name")]
 	switch {
-	case writesBSS(e.Method, u.Path):
-		d.Body = asJSON(e.Body)
-		node = cmp.Or(r.xnames[parseSingleHost(d.Body)], node)
+	case isBSSWriteRequest(e.Method, u.Path):
+		d.Body = rawOrQuotedJSON(e.Body)
+		node = cmp.Or(r.xnames[singleHostOfBody(d.Body)], node)
 	case strings.HasPrefix(u.Path, "/apis/cfs/"):
 		node = r.xnames[path.Base(u.Path)]
 	case e.Method == http.MethodPut && strings.HasPrefix(u.Path, "/apis/v2/cps/"):
-		d.Body = asJSON(e.Body)
-		node = r.knownNodeName(parseSingleHost(d.Body))
+		d.Body = rawOrQuotedJSON(e.Body)
+		node = r.nodeNameIfKnown(singleHostOfBody(d.Body))
 	case strings.HasPrefix(u.Path, "/apis/v2/cps/"):
-		node = r.knownNodeName(u.Query().Get("nodes"))
+		node = r.nodeNameIfKnown(u.Query().Get("nodes"))
 	}
 	r.recordEvent(Event{Source: HTTP, Node: node, What: "request", HTTP: d})
 }
 
-// parseSingleHost returns the host that boot parameters are for, or the node that projectors are deployed on. parseSingleHost returns "" when the
+// singleHostOfBody returns the host that boot parameters are for, or the node that projectors are deployed on. singleHostOfBody returns "" when the
 // body names none, or several.
-func parseSingleHost(body json.RawMessage) string {
+func singleHostOfBody(body json.RawMessage) string {
 	var p struct{ Hosts, Nodes []string }
 	if json.Unmarshal(body, &p) != nil {
 		return ""
@@ -348,16 +348,16 @@ func parseSingleHost(body json.RawMessage) string {
 	return ""
 }
 
-// knownNodeName returns name if a node has this name, and "" otherwise.
-func (r *eventRecorder) knownNodeName(name string) string {
+// nodeNameIfKnown returns name if a node has this name, and "" otherwise.
+func (r *eventRecorder) nodeNameIfKnown(name string) string {
 	if r.cluster.Machine(name) == nil {
 		return ""
 	}
 	return name
 }
 
-// asJSON returns body unchanged if body is JSON, and otherwise as a JSON string.
-func asJSON(body string) json.RawMessage {
+// rawOrQuotedJSON returns body unchanged if body is JSON, and otherwise as a JSON string.
+func rawOrQuotedJSON(body string) json.RawMessage {
 	if json.Valid([]byte(body)) {
 		return json.RawMessage(body)
 	}
@@ -365,7 +365,7 @@ func asJSON(body string) json.RawMessage {
 	return text
 }
 
-// writesBSS reports whether a request may change boot parameters.
-func writesBSS(method, path string) bool {
+// isBSSWriteRequest reports whether a request may change boot parameters.
+func isBSSWriteRequest(method, path string) bool {
 	return method != http.MethodGet && method != http.MethodHead && strings.HasPrefix(path, "/apis/bss/boot/v1/")
 }

@@ -43,13 +43,13 @@ func TestExitCodeAndAdviceOfAJob(t *testing.T) {
 		}
 		var said syncBuffer
 		a := newApp(globalFlags{}, nil, strings.NewReader(""), io.Discard, &said, noEnv)
-		require.Equal(t, c.code, a.reportError(a.jobFailure(t.Context(), status, errors.New("stopped"))), c)
+		require.Equal(t, c.code, a.printErrorReturnExitCode(a.jobErrorWithAdvice(t.Context(), status, errors.New("stopped"))), c)
 		if c.next == "" {
 			require.Empty(t, said.String())
 			continue
 		}
 		require.Contains(t, said.String(), "next: ncnctl "+c.next, c)
-		require.Equal(t, min(1, len(listFailed(status))), strings.Count(said.String(), "hint: flash: check the console"), c)
+		require.Equal(t, min(1, len(listFailedHosts(status))), strings.Count(said.String(), "hint: flash: check the console"), c)
 	}
 }
 
@@ -66,5 +66,5 @@ func TestAdviceToUpgradeAnewKeepsANodeForEachImage(t *testing.T) {
 		},
 	}
 	require.Equal(t, "upgrade ncn-s001 ncn-w001 --worker-image k8s:2 --storage-image ceph:3",
-		strings.Join(buildNewJobArgs(status), " "))
+		strings.Join(argsForRemainingHosts(status), " "))
 }

@@ -52,8 +52,8 @@ func newApp(g globalFlags, args []string, stdin io.Reader, stdout, stderr io.Wri
 		globalFlags:   g,
 		args:          args,
 		stdin:         stdin,
-		stdout:        pipeWriter{stdout, unread},
-		stderr:        &console{w: pipeWriter{stderr, unread}},
+		stdout:        brokenPipeNotifier{stdout, unread},
+		stderr:        &console{w: brokenPipeNotifier{stderr, unread}},
 		pipeClosed:    unread,
 		lines:         bufio.NewReader(stdin),
 		color:         isTerminal(stdout) && allowsColor(g.NoColor, env),
@@ -81,13 +81,13 @@ func isTerminal(stream any) bool {
 	return ok && term.IsTerminal(int(f.Fd()))
 }
 
-// pipeWriter is stdout or stderr. After the reader has closed the pipe, Write sends to unread.
-type pipeWriter struct {
+// brokenPipeNotifier is stdout or stderr. After the reader has closed the pipe, Write sends to unread.
+type brokenPipeNotifier struct {
 	io.Writer
 	pipeClosed chan<- struct{}
 }
 
-func (o pipeWriter) Write(p []byte) (int, error) {
+func (o brokenPipeNotifier) Write(p []byte) (int, error) {
 	n, err := o.Writer.Write(p)
 	if errors.Is(err, syscall.EPIPE) {
 		select {
@@ -115,7 +115,7 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 		}
 		close(stop)
 		if a.driving.Load() {
-			a.printStatus("stopping at the next safe point; Ctrl-C again interrupts the running step")
+			a.printToStderr("stopping at the next safe point; Ctrl-C again interrupts the running step")
 			return
 		}
 		cancel()
@@ -127,8 +127,8 @@ func (a *app) watchSignals(ctx context.Context) (context.Context, func()) {
 	}
 }
 
-// printStatus writes a line for the user to standard error.
-func (a *app) printStatus(format string, args ...any) {
+// printToStderr writes a line for the user to standard error.
+func (a *app) printToStderr(format string, args ...any) {
 	fmt.Fprintf(a.stderr, format+"\n", args...)
 }
 
@@ -143,14 +143,14 @@ func (a *app) openSite() (*site.Site, error) {
 		if _, statErr := os.Stat(a.Site); statErr != nil {
 			next = []string{"ncnctl init --help", "ncnctl --site FILE …   # to try things: examples/lab/cmd/lab"}
 		}
-		return nil, withAdvice("read the site file", err, next...)
+		return nil, errorWithAdvice("read the site file", err, next...)
 	}
 	s.NCN.Actor = a.Actor
 	var reported sync.Map // a rebuild sends seven commands, and CSM locks every node
 	s.OnOverride = func(o power.Override) {
-		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC, sanitizeLine(o.Refusal), o.Reason)
+		line := fmt.Sprintf("%s: %s; bmcs.locks permits commands anyway: %s", o.BMC, translateAndSanitizeLine(o.Refusal), o.Reason)
 		if _, isRepeated := reported.LoadOrStore(line, true); !isRepeated {
-			a.printStatus("%s", line)
+			a.printToStderr("%s", line)
 		}
 	}
 	a.site = s
@@ -163,8 +163,8 @@ func (a *app) closeSite() {
 	}
 }
 
-// openJobs returns the jobs of the site, on behalf of the user.
-func (a *app) openJobs() (*job.Service, error) {
+// openJobService returns the jobs of the site, on behalf of the user.
+func (a *app) openJobService() (*job.Service, error) {
 	s, err := a.openSite()
 	if err != nil {
 		return nil, err
@@ -174,7 +174,7 @@ func (a *app) openJobs() (*job.Service, error) {
 	}
 	if moved, ok := errors.AsType[*journal.MovedError](err); ok { // its jobs would show a stale state
 		node, dir, _ := strings.Cut(moved.To, ":")
-		return nil, withAdvice("", err, remoteCommand(node, dir, "jobs"))
+		return nil, errorWithAdvice("", err, formatSSHNcnctlCommand(node, dir, "jobs"))
 	}
 	return s.Jobs(lifecycle.WithActor(a.Actor), lifecycle.WithStop(a.stop)), nil
 }

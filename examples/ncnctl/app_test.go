@@ -144,7 +144,7 @@ func TestExitCodes(t *testing.T) {
 		"held, found when planning": {in(lifecycle.StateRefused, held), exitLocked},
 		"none of ours":              {errors.New("x"), exitFailed},
 	} {
-		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, exitCode(c.err)) })
+		t.Run(name, func(t *testing.T) { require.Equal(t, c.want, exitCodeForError(c.err)) })
 	}
 }
 
@@ -157,17 +157,17 @@ func TestReportGivesTheCauseFirst(t *testing.T) {
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &said, noEnv)
 	a.name = "rebuild"
 	refusal := &lifecycle.StateError{Run: "r", State: lifecycle.StateRefused, Err: step}
-	require.Equal(t, exitRefused, a.reportError(lifecycle.Wrap(refusal, "lifecycle.Run", "ncn-w001")))
+	require.Equal(t, exitRefused, a.printErrorReturnExitCode(lifecycle.Wrap(refusal, "lifecycle.Run", "ncn-w001")))
 	require.Equal(t, "ncnctl: ncn-w001: wipe: a disk is mounted; nobody answers\uFFFD[2J\n"+
 		"rebuild: refused, nothing was changed\nnext: ncnctl show ncn-w001\n", said.String())
 }
 
 func TestTextFormatting(t *testing.T) {
 	a := &app{globalFlags: globalFlags{Site: "my site.yaml"}}
-	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --reason 'it'\''s late'`, a.formatCommand("cancel", "r-1", "--reason", "it's late"))
+	require.Equal(t, `ncnctl --site 'my site.yaml' cancel r-1 --reason 'it'\''s late'`, a.formatNcnctlCommand("cancel", "r-1", "--reason", "it's late"))
 	a.Site = defaultSite
-	require.Equal(t, "ncnctl jobs", a.formatCommand("jobs"))
-	require.Equal(t, "a\uFFFD[31mred b", sanitizeLine("a\x1b[31mred\nb"))
+	require.Equal(t, "ncnctl jobs", a.formatNcnctlCommand("jobs"))
+	require.Equal(t, "a\uFFFD[31mred b", translateAndSanitizeLine("a\x1b[31mred\nb"))
 }
 
 func TestColors(t *testing.T) {

@@ -58,13 +58,13 @@ func (c *backupsCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 	}
 	if len(entries) == 0 {
-		a.printStatus("%s has no such backup", sanitizeLine(c.Host))
+		a.printToStderr("%s has no such backup", translateAndSanitizeLine(c.Host))
 		if c.Verify {
 			damage = lifecycle.NotFound.Errorf("there is no backup of %s to verify", c.Host)
 		}
 	}
-	err = a.printResult(map[string]any{"node": c.Host, "backups": entries}, func() { a.printTable(rows) })
-	return cmp.Or(err, withAdvice("", damage, a.formatCommand("step", "backup", c.Host)))
+	err = a.printInOutputFormat(map[string]any{"node": c.Host, "backups": entries}, func() { a.printTable(rows) })
+	return cmp.Or(err, errorWithAdvice("", damage, a.formatNcnctlCommand("step", "backup", c.Host)))
 }
 
 func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEntry, error) {
@@ -74,7 +74,7 @@ func (c *backupsCmd) listBackups(ctx context.Context, s *site.Site) ([]backupEnt
 	}
 	var opts []backup.Option
 	if c.Verify {
-		opts = backupOptions(ctx, s, c.Host)
+		opts = nodeBackupOptions(ctx, s, c.Host)
 	}
 	entries := []backupEntry{}
 	withFiles, _ := s.NCN.FindBackup(ctx, c.Host) // none is marked if that is unclear
@@ -107,22 +107,22 @@ func (c *backupsCmd) unpackBackup(ctx context.Context, a *app, s *site.Site) err
 			return err
 		}
 	}
-	written, err := backup.Extract(ctx, s.NCN.Backups, prefix, c.Unpack, backupOptions(ctx, s, c.Host)...)
+	written, err := backup.Extract(ctx, s.NCN.Backups, prefix, c.Unpack, nodeBackupOptions(ctx, s, c.Host)...)
 	if err != nil {
-		return withAdvice("", err, "ncnctl backups --help")
+		return errorWithAdvice("", err, "ncnctl backups --help")
 	}
 	rows := [][]string{{"MODE", "BYTES", "PATH"}}
 	for _, e := range written {
 		rows = append(rows, []string{e.Mode.String(), strconv.FormatInt(e.Size, 10), e.Path})
 	}
-	printLine(a.stderr, "%s unpacked into %s; the node was not touched", prefix, c.Unpack)
+	printSanitizedLine(a.stderr, "%s unpacked into %s; the node was not touched", prefix, c.Unpack)
 	data := map[string]any{"node": c.Host, "backup": prefix, "dir": c.Unpack, "entries": written}
-	return a.printResult(data, func() { a.printTable(rows) })
+	return a.printInOutputFormat(data, func() { a.printTable(rows) })
 }
 
-// backupOptions returns the options for reading a node's backups. People need backups just when
+// nodeBackupOptions returns the options for reading a node's backups. People need backups just when
 // services are down, so without the inventory the options are those that hold for all nodes.
-func backupOptions(ctx context.Context, s *site.Site, host string) []backup.Option {
+func nodeBackupOptions(ctx context.Context, s *site.Site, host string) []backup.Option {
 	node, err := s.NCN.Inventory.Node(ctx, host)
 	if err != nil {
 		node = lifecycle.Node{Name: host}

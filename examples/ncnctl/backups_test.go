@@ -33,7 +33,7 @@ func TestVerifyWithoutInventory(t *testing.T) {
 		latest, err := backup.Latest(t.Context(), in.Backups, "ncn-s001")
 		require.NoError(t, err)
 		s := &site.Site{NCN: &ncn.Site{Inventory: unavailableInventory{}, Backups: in.Backups}}
-		_, err = backup.Verify(t.Context(), in.Backups, latest.Prefix, backupOptions(t.Context(), s, "ncn-s001")...)
+		_, err = backup.Verify(t.Context(), in.Backups, latest.Prefix, nodeBackupOptions(t.Context(), s, "ncn-s001")...)
 		require.NoError(t, err, "a good backup is shown as damaged")
 	})
 }

@@ -20,7 +20,7 @@ func BenchmarkAgedJournal(b *testing.B) {
 			l, err := lab.Start(b.Context(), lab.Config{Dir: filepath.Join(b.TempDir(), "lab")})
 			require.NoError(b, err)
 			defer l.Close()
-			require.NoError(b, scaletest.AgeSiteFile(b.Context(), l.SiteFile(), endedRuns))
+			require.NoError(b, scaletest.PointSiteAtOldJournal(b.Context(), l.SiteFile(), endedRuns))
 			args, noEnv := []string{"--site", l.SiteFile(), "nodes"}, func(string) string { return "" }
 			for b.Loop() {
 				var stderr strings.Builder

@@ -32,27 +32,27 @@ import (
 )
 
 type bootsrvCmd struct {
-	Init  bootInitCmd  `cmd:"" help:"Write a small example of nodes and files to serve."`
-	Serve bootServeCmd `cmd:"" help:"Serve nodes that boot, until Ctrl-C."`
-	Lint  bootLintCmd  `cmd:"" help:"Check the files and configs of all nodes, or show those of one node."`
-	Hash  bootHashCmd  `cmd:"" help:"Print the hash of the password on standard input, for --password-hash."`
+	Init  writeBootExampleCmd `cmd:"" help:"Write a small example of nodes and files to serve."`
+	Serve bootServeCmd        `cmd:"" help:"Serve nodes that boot, until Ctrl-C."`
+	Lint  bootLintCmd         `cmd:"" help:"Check the files and configs of all nodes, or show those of one node."`
+	Hash  hashPasswordCmd     `cmd:"" help:"Print the hash of the password on standard input, for --password-hash."`
 }
 
 //go:embed bootsrv_example
 var bootExample embed.FS
 
-type bootInitCmd struct {
+type writeBootExampleCmd struct {
 	Dir string `arg:"" help:"New directory for the example." type:"path"`
 }
 
 // Run writes the example, and says how to serve it.
-func (c *bootInitCmd) Run(a *app) error {
+func (c *writeBootExampleCmd) Run(a *app) error {
 	if entries, _ := os.ReadDir(c.Dir); len(entries) > 0 {
-		return withAdvice("bootsrv init", lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
+		return errorWithAdvice("bootsrv init", lifecycle.Invalid.Errorf("%s is there already: name a new directory", c.Dir))
 	}
 	files, _ := fs.Sub(bootExample, "bootsrv_example") // the name is valid
 	if err := os.CopyFS(c.Dir, files); err != nil {
-		return withAdvice("bootsrv init", err)
+		return errorWithAdvice("bootsrv init", err)
 	}
 	root, nodes := filepath.Join(c.Dir, "root"), filepath.Join(c.Dir, "nodes")
 	serve := shellJoin([]string{"ncnctl", "bootsrv", "serve", "--root", root, "--nodes", nodes})
@@ -74,13 +74,13 @@ type bootContent struct {
 	Convert bool           `default:"true" negatable:"" help:"Convert and store an rpm whose tar is missing."`
 }
 
-// loadConfig returns the configuration of the boot server with its nodes loaded, and a function that
+// buildBootServerConfig returns the configuration of the boot server with its nodes loaded, and a function that
 // keeps the nodes up to date until its context ends. password is a file with a hash, or "".
-func (c *bootContent) loadConfig(ctx context.Context, a *app, password string) (
+func (c *bootContent) buildBootServerConfig(ctx context.Context, a *app, password string) (
 	bootsrv.Config, func(context.Context) error, error,
 ) {
 	b := site.Boot{Nodes: c.Nodes, Sources: c.Sources, Private: c.Private, Password: password}
-	cfg, files, err := b.Config(ctx, slog.New(slog.NewTextHandler(a.stderr, nil)))
+	cfg, files, err := b.BuildServerConfig(ctx, slog.New(slog.NewTextHandler(a.stderr, nil)))
 	if err != nil {
 		return cfg, nil, err
 	}
@@ -88,7 +88,7 @@ func (c *bootContent) loadConfig(ctx context.Context, a *app, password string) (
 	if !c.Convert {
 		cfg.Converter = nil
 	}
-	if cfg.Content, err = c.openRoot(a); err != nil {
+	if cfg.Content, err = c.openDirOrBucket(a); err != nil {
 		return cfg, nil, err
 	}
 	switch {
@@ -110,9 +110,9 @@ func (c *bootContent) loadConfig(ctx context.Context, a *app, password string) (
 	return cfg, func(context.Context) error { return nil }, nil
 }
 
-// openRoot returns the directory or the bucket that --root names. The keys and the URL of a bucket
+// openDirOrBucket returns the directory or the bucket that --root names. The keys and the URL of a bucket
 // come from the same environment variables as for the aws command.
-func (c *bootContent) openRoot(a *app) (bootsrv.Content, error) {
+func (c *bootContent) openDirOrBucket(a *app) (bootsrv.Content, error) {
 	where, isBucket := strings.CutPrefix(c.Root, "s3://")
 	if !isBucket {
 		if info, err := os.Stat(c.Root); err != nil || !info.IsDir() {
@@ -162,11 +162,11 @@ func (*bootServeCmd) Help() string {
 
 // Run serves until somebody interrupts the program, and then lets the requests under way end.
 func (c *bootServeCmd) Run(ctx context.Context, a *app) error {
-	return withAdvice("bootsrv serve", c.serve(ctx, a), "ncnctl bootsrv serve --help")
+	return errorWithAdvice("bootsrv serve", c.serve(ctx, a), "ncnctl bootsrv serve --help")
 }
 
 func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
-	cfg, refreshNodes, err := c.loadConfig(ctx, a, c.PasswordHash)
+	cfg, refreshNodes, err := c.buildBootServerConfig(ctx, a, c.PasswordHash)
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 			cfg.Log.Warn("some nodes will not be served", "error", err)
 		}
 	}
-	listener, err := c.listen(ctx, a)
+	listener, err := c.listenAndAnnounceURL(ctx, a)
 	if err != nil {
 		return errors.Join(err, server.Close(ctx))
 	}
@@ -205,8 +205,8 @@ func (c *bootServeCmd) serve(ctx context.Context, a *app) error {
 	return group.Wait()
 }
 
-// listen opens the port, and announces the server's URL.
-func (c *bootServeCmd) listen(ctx context.Context, a *app) (net.Listener, error) {
+// listenAndAnnounceURL opens the port, and announces the server's URL.
+func (c *bootServeCmd) listenAndAnnounceURL(ctx context.Context, a *app) (net.Listener, error) {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", c.Listen)
 	if err != nil {
 		return nil, err
@@ -223,7 +223,7 @@ func (c *bootServeCmd) listen(ctx context.Context, a *app) (net.Listener, error)
 	}
 	fmt.Fprintf(a.stdout, "Serving %s at %s\nCtrl-C ends it.\n", c.Root, url)
 	if tcp, ok := listener.Addr().(*net.TCPAddr); ok && tcp.IP.IsLoopback() {
-		a.printStatus("nodes cannot reach %s: choose another address with --listen, such as --listen :80", tcp)
+		a.printToStderr("nodes cannot reach %s: choose another address with --listen, such as --listen :80", tcp)
 	}
 	if c.ReadyFile != "" {
 		if err := renameio.WriteFile(c.ReadyFile, []byte(url+"\n"), 0o600); err != nil {
@@ -241,20 +241,20 @@ type bootLintCmd struct {
 
 // Run returns an error if a node could not boot.
 func (c *bootLintCmd) Run(ctx context.Context, a *app) error {
-	cfg, _, err := c.loadConfig(ctx, a, "")
+	cfg, _, err := c.buildBootServerConfig(ctx, a, "")
 	switch {
 	case err != nil:
 	case c.Node == "" && c.Body == "":
-		err = printFindings(ctx, a, cfg)
+		err = lintAndPrintFindings(ctx, a, cfg)
 	case c.Node == "" || cfg.Nodes == nil:
 		err = lifecycle.Invalid.Errorf("name a node, and the source of nodes with --nodes or --hsm")
 	default:
 		err = c.explainNode(ctx, a, cfg)
 	}
-	return withAdvice("bootsrv lint", err)
+	return errorWithAdvice("bootsrv lint", err)
 }
 
-func printFindings(ctx context.Context, a *app, cfg bootsrv.Config) error {
+func lintAndPrintFindings(ctx context.Context, a *app, cfg bootsrv.Config) error {
 	findings, err := bootsrv.Lint(ctx, cfg)
 	if err != nil {
 		return err
@@ -264,7 +264,7 @@ func printFindings(ctx context.Context, a *app, cfg bootsrv.Config) error {
 		if f.Severe {
 			severe++
 		}
-		fmt.Fprintln(a.stdout, sanitizeLine(f.String()))
+		fmt.Fprintln(a.stdout, translateAndSanitizeLine(f.String()))
 	}
 	if severe > 0 {
 		return lifecycle.Invalid.Errorf("%d of %d findings keep nodes from booting", severe, len(findings))
@@ -292,9 +292,9 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 	}
 	n := e.Node
 	fmt.Fprintf(a.stdout, "Node %s, UID %s, addresses %v, architecture %s\n",
-		sanitizeLine(n.Name), cmp.Or(sanitizeLine(n.UID), "-"), n.Addrs, cmp.Or(n.Arch, "unknown"))
+		translateAndSanitizeLine(n.Name), cmp.Or(translateAndSanitizeLine(n.UID), "-"), n.Addrs, cmp.Or(n.Arch, "unknown"))
 	for _, name := range slices.Sorted(maps.Keys(n.Attributes)) {
-		fmt.Fprintf(a.stdout, "  %s = %s\n", sanitizeLine(name), sanitizeLine(n.Attributes[name]))
+		fmt.Fprintf(a.stdout, "  %s = %s\n", translateAndSanitizeLine(name), translateAndSanitizeLine(n.Attributes[name]))
 	}
 	rows := [][]string{{"PATH", "STATUS", "BYTES", "FROM", "NOTE"}}
 	for _, s := range e.Served {
@@ -305,20 +305,20 @@ func (c *bootLintCmd) explainNode(ctx context.Context, a *app, cfg bootsrv.Confi
 	if cfg.Nodes, err = bootsrv.NewIndex([]bootsrv.Node{*n}); err != nil {
 		return err
 	}
-	return printFindings(ctx, a, cfg)
+	return lintAndPrintFindings(ctx, a, cfg)
 }
 
-type bootHashCmd struct{}
+type hashPasswordCmd struct{}
 
 // Run prints the hash of a password.
-func (*bootHashCmd) Run(a *app) error {
+func (*hashPasswordCmd) Run(a *app) error {
 	line, err := a.lines.ReadString('\n')
 	if line == "" {
-		return withAdvice("bootsrv hash", lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
+		return errorWithAdvice("bootsrv hash", lifecycle.Invalid.Errorf("write the password to standard input: %w", err))
 	}
 	hash, err := passhash.Hash(lifecycle.NewSecret(strings.TrimRight(line, "\r\n")))
 	if err == nil {
 		fmt.Fprintln(a.stdout, hash.Reveal())
 	}
-	return withAdvice("bootsrv hash", err)
+	return errorWithAdvice("bootsrv hash", err)
 }

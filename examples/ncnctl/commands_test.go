@@ -73,7 +73,7 @@ func TestExamplesInTheHelpParse(t *testing.T) {
 // Any operation may be the repair that "next:" names.
 func TestEveryOperationHasACommand(t *testing.T) {
 	for _, op := range ncn.Ops() {
-		parseArgs(t, append(opCommand(op), "ncn-w001")...)
+		parseArgs(t, append(subcommandForOp(op), "ncn-w001")...)
 	}
 }
 

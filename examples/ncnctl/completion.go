@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-type completionCmd struct {
+type completionScriptCmd struct {
 	Shell string `arg:"" help:"bash, zsh or fish." enum:"bash,zsh,fish"`
 }
 
@@ -39,24 +39,24 @@ complete -c ncnctl -f -a '(_ncnctl)'
 }
 
 // Run prints the script.
-func (c *completionCmd) Run(a *app) error {
+func (c *completionScriptCmd) Run(a *app) error {
 	_, err := fmt.Fprint(a.stdout, completionScripts[c.Shell])
 	return err
 }
 
-type completeCmd struct {
+type completeWordCmd struct {
 	Words []string `arg:"" optional:"" help:"The words after the program's name. The last one is completed."`
 }
 
 // Run prints the possible completions of the last word, one on each line.
-func (c *completeCmd) Run(ctx context.Context, a *app, root *kong.Node) error {
+func (c *completeWordCmd) Run(ctx context.Context, a *app, root *kong.Node) error {
 	if len(c.Words) == 0 {
 		return nil
 	}
 	last := c.Words[len(c.Words)-1]
 	for _, word := range a.listCompletions(ctx, root, c.Words[:len(c.Words)-1], last) {
 		if strings.HasPrefix(word, last) {
-			fmt.Fprintln(a.stdout, sanitizeLine(word))
+			fmt.Fprintln(a.stdout, translateAndSanitizeLine(word))
 		}
 	}
 	return nil
@@ -97,7 +97,7 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 	case value != nil && value.Enum != "":
 		return value.EnumSlice()
 	case value != nil:
-		return a.listNames(ctx, value.Name)
+		return a.listNodeAndJobNames(ctx, value.Name)
 	case strings.HasPrefix(last, "-"):
 		for _, f := range flags {
 			if !f.Hidden {
@@ -116,17 +116,17 @@ func (a *app) listCompletions(ctx context.Context, node *kong.Node, before []str
 		if arg.Enum != "" {
 			return arg.EnumSlice()
 		}
-		words = append(words, a.listNames(ctx, arg.Name)...)
+		words = append(words, a.listNodeAndJobNames(ctx, arg.Name)...)
 	}
 	return words
 }
 
-// listNames returns the nodes, and the latest jobs, for an argument or a flag that takes them.
-func (a *app) listNames(ctx context.Context, arg string) (names []string) {
+// listNodeAndJobNames returns the nodes, and the latest jobs, for an argument or a flag that takes them.
+func (a *app) listNodeAndJobNames(ctx context.Context, arg string) (names []string) {
 	if !slices.Contains([]string{"host", "confirm", "job"}, arg) {
 		return nil
 	}
-	jobs, err := a.openJobs()
+	jobs, err := a.openJobService()
 	if err != nil {
 		return nil
 	}

@@ -26,12 +26,12 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 	if len(answers) == 0 {
 		if !isTerminal(a.stdin) {
 			err := lifecycle.Precondition.Errorf("the command was not confirmed, and there is no terminal to ask on")
-			return withAdvice("", err, a.formatOriginalCommand("--confirm", wanted))
+			return errorWithAdvice("", err, a.formatOriginalCommand("--confirm", wanted))
 		}
 		fmt.Fprintf(a.stderr, "Type %s to continue: ", question)
 		typed, err := a.readLine(ctx)
 		if err != nil {
-			return withAdvice("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err), a.formatOriginalCommand())
+			return errorWithAdvice("", lifecycle.Precondition.Errorf("the command was not confirmed: %w", err), a.formatOriginalCommand())
 		}
 		answers = []string{typed}
 	}
@@ -40,7 +40,7 @@ func (a *app) askConfirmation(ctx context.Context, flag confirmFlag, hosts []str
 		return nil
 	}
 	return lifecycle.Invalid.Errorf("%q does not confirm the command, which is for %s (%s)",
-		strings.Join(answers, ","), abbreviateNames(hosts), total)
+		strings.Join(answers, ","), joinFirstNames(hosts), total)
 }
 
 func sameNames(a, b []string) bool {

@@ -33,7 +33,7 @@ func (c *console) Write(p []byte) (int, error) {
 func (c *console) setLiveLines(lines []string) {
 	width := c.terminalWidth()
 	for i, line := range lines {
-		if runes := []rune(sanitizeLine(line)); len(runes) >= width {
+		if runes := []rune(translateAndSanitizeLine(line)); len(runes) >= width {
 			lines[i] = string(runes[:max(0, width-2)]) + "…"
 		} else {
 			lines[i] = string(runes)
@@ -46,8 +46,8 @@ func (c *console) setLiveLines(lines []string) {
 	c.printLiveLines()
 }
 
-// keepLiveLines makes the drawn lines stay.
-func (c *console) keepLiveLines() {
+// makeLiveLinesPermanent makes the drawn lines stay.
+func (c *console) makeLiveLinesPermanent() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.drawn = nil
@@ -66,7 +66,7 @@ func (c *console) printLiveLines() {
 }
 
 func (c *console) terminalWidth() int {
-	out, _ := c.w.(pipeWriter)
+	out, _ := c.w.(brokenPipeNotifier)
 	if f, ok := out.Writer.(*os.File); ok {
 		if w, _, err := term.GetSize(int(f.Fd())); err == nil && w > 0 {
 			return w

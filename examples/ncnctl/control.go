@@ -17,7 +17,7 @@ type jobArg struct {
 // locateJob returns the job's ID, and the host if the argument names a host or a host's run.
 func (j jobArg) locateJob(ctx context.Context, a *app, jobs *job.Service) (id, host string, err error) {
 	id, host, err = jobs.Locate(ctx, j.Job)
-	return id, host, withAdvice("", err, a.formatCommand("jobs"))
+	return id, host, errorWithAdvice("", err, a.formatNcnctlCommand("jobs"))
 }
 
 // hostArgs is the argument of the commands that can be limited to some hosts of a job.
@@ -33,8 +33,8 @@ func (h hostArgs) prependHost(host string) []string {
 	return append([]string{host}, h.Hosts...)
 }
 
-// controlHosts sends one request for each host. After a refusal, the other requests are still sent.
-func (a *app) controlHosts(id string, lists []string, send func(host string) error) error {
+// sendRequestPerHost sends one request for each host. After a refusal, the other requests are still sent.
+func (a *app) sendRequestPerHost(id string, lists []string, send func(host string) error) error {
 	hosts, err := lifecycle.ExpandHosts(lists...)
 	if err != nil {
 		return err
@@ -45,12 +45,12 @@ func (a *app) controlHosts(id string, lists []string, send func(host string) err
 			refusals = append(refusals, lifecycle.WrapHost(err, host))
 			continue
 		}
-		a.printStatus("%s %s: requested", a.name, sanitizeLine(host))
+		a.printToStderr("%s %s: requested", a.name, translateAndSanitizeLine(host))
 	}
 	if len(refusals) == 0 {
 		return nil
 	}
-	f := &commandError{err: errors.Join(refusals...), next: []string{a.formatCommand("show", id)}}
+	f := &commandError{err: errors.Join(refusals...), next: []string{a.formatNcnctlCommand("show", id)}}
 	if len(refusals) < len(hosts) {
 		f.code, f.result = exitPartial, "partly done"
 	}
@@ -83,26 +83,26 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		return err
 	}
 	if before.State != lifecycle.StateOpen && before.Err() != nil && id != c.Job { // a host's newest job may be weeks old
-		printField(a.stderr, "Cluster", a.site.File.Cluster)
-		printLine(a.stderr, "Reopen job %s (%s; %d hosts: %s), which ended %s at %s", id, kindName(before),
-			len(before.Hosts), abbreviateNames(hostNames(before)), before.State, formatTime(before.Updated))
-		if err := a.askConfirmation(ctx, c.confirmFlag, hostNames(before)); err != nil {
+		printFieldIfSet(a.stderr, "Cluster", a.site.File.Cluster)
+		printSanitizedLine(a.stderr, "Reopen job %s (%s; %d hosts: %s), which ended %s at %s", id, jobOperationOrKind(before),
+			len(before.Hosts), joinFirstNames(jobHostNames(before)), before.State, formatTime(before.Updated))
+		if err := a.askConfirmation(ctx, c.confirmFlag, jobHostNames(before)); err != nil {
 			return err
 		}
 	}
 	if len(c.Hosts) > 0 {
-		err = a.controlHosts(id, c.prependHost(host), func(h string) error { return jobs.Unhold(ctx, id, h) })
-	} else if err = withAdvice("", jobs.Continue(ctx, id), a.formatCommand("show", id)); err == nil {
-		printField(a.stderr, "The pause has ended; it was requested", before.Paused)
+		err = a.sendRequestPerHost(id, c.prependHost(host), func(h string) error { return jobs.Unhold(ctx, id, h) })
+	} else if err = errorWithAdvice("", jobs.Continue(ctx, id), a.formatNcnctlCommand("show", id)); err == nil {
+		printFieldIfSet(a.stderr, "The pause has ended; it was requested", before.Paused)
 	}
 	switch {
 	case err != nil:
 		return err
 	case c.Detach:
-		return a.printDetachedJob(id)
+		return a.printDetachedJobID(id)
 	}
-	err = a.runJob(ctx, jobs, id)
-	wasBlocked := before.State != lifecycle.StateOpen || before.Paused != "" || countState(before, job.HostHeld) > 0
+	err = a.driveJobWithProgress(ctx, jobs, id)
+	wasBlocked := before.State != lifecycle.StateOpen || before.Paused != "" || countHostsInState(before, job.HostHeld) > 0
 	switch {
 	case !isDrivenElsewhere(err, id):
 		return a.reportJobResult(ctx, jobs, id, err)
@@ -110,9 +110,9 @@ func (c *continueCmd) Run(ctx context.Context, a *app, jobs *job.Service) error 
 		var locked *lifecycle.LockedError
 		errors.As(err, &locked)
 		err = lifecycle.Conflict.Errorf("job %s is run by %s already", id, cmp.Or(locked.Owner, "another process"))
-		return &commandError{err: err, code: exitLocked, next: []string{a.formatCommand("show", id, "--watch")}}
+		return &commandError{err: err, code: exitLocked, next: []string{a.formatNcnctlCommand("show", id, "--watch")}}
 	}
-	a.printStatus("another process runs the job, and continues it\nnext: %s", a.formatCommand("show", id, "--watch"))
+	a.printToStderr("another process runs the job, and continues it\nnext: %s", a.formatNcnctlCommand("show", id, "--watch"))
 	return nil
 }
 
@@ -141,29 +141,29 @@ func (c *pauseCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		return err
 	}
 	if len(c.Hosts) > 0 {
-		return a.controlHosts(id, c.prependHost(host), func(h string) error { return jobs.Hold(ctx, id, h, c.Reason) })
+		return a.sendRequestPerHost(id, c.prependHost(host), func(h string) error { return jobs.Hold(ctx, id, h, c.Reason) })
 	}
 	if err := jobs.Pause(ctx, id, c.Reason); err != nil {
-		return withAdvice("", err, a.formatCommand("show", id))
+		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	a.printStatus("job %s starts no further host; running hosts go on\nnext: %s", id, a.formatCommand("continue", id))
+	a.printToStderr("job %s starts no further host; running hosts go on\nnext: %s", id, a.formatNcnctlCommand("continue", id))
 	return nil
 }
 
-type skipCmd struct {
+type skipHostsCmd struct {
 	jobArg
 	hostArgs
 	reasonFlag
 }
 
 // Help shows examples.
-func (*skipCmd) Help() string {
+func (*skipHostsCmd) Help() string {
 	return "The hosts must not have begun, or must have failed. A failed host stays as it is.\n\n" +
 		formatExamples("skip ncn-w003 --reason 'a DIMM is broken'", "skip ID 'ncn-w[003-004]' --reason 'in use'")
 }
 
 // Run makes the job go on without some hosts.
-func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+func (c *skipHostsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err
@@ -172,11 +172,11 @@ func (c *skipCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	if len(hosts) == 0 {
 		return lifecycle.Invalid.Errorf("name the hosts of job %s to skip", id)
 	}
-	if err := a.controlHosts(id, hosts, func(h string) error { return jobs.Skip(ctx, id, h, c.Reason) }); err != nil {
+	if err := a.sendRequestPerHost(id, hosts, func(h string) error { return jobs.Skip(ctx, id, h, c.Reason) }); err != nil {
 		return err
 	}
 	if status, err := jobs.Get(ctx, id); err == nil && status.State != lifecycle.StateOpen {
-		a.printStatus("next: %s", a.formatCommand("continue", id))
+		a.printToStderr("next: %s", a.formatNcnctlCommand("continue", id))
 	}
 	return nil
 }
@@ -199,21 +199,21 @@ func (c *cancelCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 		return err
 	}
 	if err := jobs.Cancel(ctx, id, c.Reason); err != nil {
-		return withAdvice("", err, a.formatCommand("show", id))
+		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	err = a.runJob(ctx, jobs, id)
+	err = a.driveJobWithProgress(ctx, jobs, id)
 	if isDrivenElsewhere(err, id) {
-		a.printStatus("another process runs job %s, and ends it at its next safe point", id)
-		a.printStatus("next: %s", a.formatCommand("show", id, "--watch"))
+		a.printToStderr("another process runs job %s, and ends it at its next safe point", id)
+		a.printToStderr("next: %s", a.formatNcnctlCommand("show", id, "--watch"))
 		return nil
 	}
 	status, getErr := jobs.Describe(ctx, id)
 	switch {
 	case getErr == nil && status.State == lifecycle.StateDone:
 		err := lifecycle.Precondition.Errorf("job %s was done before it could be canceled", id)
-		return withAdvice("", err, a.formatCommand("show", id))
-	case getErr != nil || status.State != lifecycle.StateCanceled || needsPerson(status):
+		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
+	case getErr != nil || status.State != lifecycle.StateCanceled || anyHostNeedsHuman(status):
 		return a.reportJobResult(ctx, jobs, id, err)
 	}
-	return a.printResult(status, func() { a.printJob(status) })
+	return a.printInOutputFormat(status, func() { a.printJob(status) })
 }

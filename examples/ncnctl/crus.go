@@ -55,7 +55,7 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 		return preview.Hosts, nil
 	}
-	err := a.submitJob(ctx, c.jobFlags, spec, func() (jobReview, error) {
+	err := a.confirmSubmitAndRun(ctx, c.jobFlags, spec, func() (jobReview, error) {
 		nodes, err := selectNodes()
 		recheck := func() error {
 			now, err := selectNodes()
@@ -64,14 +64,14 @@ func (c *crusCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 			}
 			return err
 		}
-		describe := func(w io.Writer) { c.printSummary(w, nodes) }
+		describe := func(w io.Writer) { c.printUpgradePreview(w, nodes) }
 		return jobReview{spec: spec, hosts: nodes, describe: describe, recheck: recheck, maxConcurrent: c.MaxBooting}, err
 	})
-	return translateFieldErrors(err)
+	return renameFieldErrorsToFlags(err)
 }
 
-// translateFieldErrors replaces the JSON names in an error about a spec with the names of the flags.
-func translateFieldErrors(err error) error {
+// renameFieldErrorsToFlags replaces the JSON names in an error about a spec with the names of the flags.
+func renameFieldErrorsToFlags(err error) error {
 	fields, ok := errors.AsType[crus.FieldErrors](err)
 	if !ok {
 		return err
@@ -84,17 +84,17 @@ func translateFieldErrors(err error) error {
 	return lifecycle.Invalid.Errorf("%w", flags)
 }
 
-func (c *crusCmd) printSummary(w io.Writer, nodes []string) {
-	printLine(w, "Reboot %d compute nodes into %s, at most %d at a time: %s",
-		len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, abbreviateNames(nodes))
+func (c *crusCmd) printUpgradePreview(w io.Writer, nodes []string) {
+	printSanitizedLine(w, "Reboot %d compute nodes into %s, at most %d at a time: %s",
+		len(nodes), cmp.Or(c.Image, "their configured image"), c.MaxBooting, joinFirstNames(nodes))
 	if crus.Order(c.Order) == crus.AsFree {
-		printLine(w, "Up to %d nodes with jobs are drained at once. Each is rebooted when its jobs have ended.",
+		printSanitizedLine(w, "Up to %d nodes with jobs are drained at once. Each is rebooted when its jobs have ended.",
 			cmp.Or(c.MaxDraining, len(nodes)))
 	} else {
-		printLine(w, "Each step is drained, and rebooted when all its jobs have ended.")
+		printSanitizedLine(w, "Each step is drained, and rebooted when all its jobs have ended.")
 	}
-	printLine(w, "Failed nodes at which the upgrade halts: %d", cmp.Or(c.MaxFailed, c.MaxBooting))
+	printSanitizedLine(w, "Failed nodes at which the upgrade halts: %d", cmp.Or(c.MaxFailed, c.MaxBooting))
 	if c.DryRun {
-		printLine(w, "The schedule leaves out the time that nodes are drained and wait for their jobs.")
+		printSanitizedLine(w, "The schedule leaves out the time that nodes are drained and wait for their jobs.")
 	}
 }

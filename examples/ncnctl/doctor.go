@@ -82,16 +82,16 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		inventory.Field = "kubeconfig, nodes"
 	}
 	checks := slices.Concat([]doctorCheck{inventory}, c.listServiceChecks(s, nodes), c.listNodeChecks(s, nodes))
-	runChecks(ctx, checks, describeCheck)
-	markDownNodes(ctx, s, nodes, checks)
+	runChecksConcurrently(ctx, checks, verdictForErrorKind)
+	markChecksOfDownNodes(ctx, s, nodes, checks)
 	if s.NCN.Checks != nil && s.NCN.Credentials != nil {
-		checks = append(checks, checkSwitchPassword(ctx, s))
+		checks = append(checks, checkSwitchPasswordExists(ctx, s))
 	}
 	gates := []doctorCheck{}
 	if slices.ContainsFunc(checks, func(c doctorCheck) bool { return c.What == "ssh" && c.Found == "good" }) {
-		gates = listGates(s.NCN, nodes, upgrade) // without a login, each gate would blame the nodes
+		gates = listNodeGateChecks(s.NCN, nodes, upgrade) // without a login, each gate would blame the nodes
 	}
-	runChecks(ctx, gates, func(kind lifecycle.Kind) string {
+	runChecksConcurrently(ctx, gates, func(kind lifecycle.Kind) string {
 		return cmp.Or(map[lifecycle.Kind]string{"": "yes", lifecycle.Precondition: "no"}[kind], "unknown")
 	})
 
@@ -104,32 +104,32 @@ func (c *doctorCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 		}
 		rows = append(rows, []string{c.What, c.Node, c.Found, field, c.Why})
 	}
-	err := a.printResult(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
+	err := a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "checks": checks, "gates": gates}, func() {
 		a.printTable(rows)
-		a.printGates(gates, len(nodes))
+		a.printGateResults(gates, len(nodes))
 	})
 	if err != nil {
 		return err
 	}
 	if failures > 0 {
 		err = fmt.Errorf("%d of %d checks failed; the table names the keys of the site file", failures, len(checks))
-		return withAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
+		return errorWithAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
 	}
 	var notBack, next []string
 	for _, c := range slices.Concat(checks, gates) {
 		if (c.Found == "down" || c.What == gateIsBack && c.Found != "yes") && !slices.Contains(notBack, c.Node) {
-			notBack, next = append(notBack, c.Node), append(next, a.formatCommand("show", c.Node))
+			notBack, next = append(notBack, c.Node), append(next, a.formatNcnctlCommand("show", c.Node))
 		}
 	}
 	if len(notBack) == 0 {
-		return a.reportPrerequisites(gates, len(nodes))
+		return a.missingPrerequisitesError(gates, len(nodes))
 	}
-	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), abbreviateNames(notBack))
-	return withAdvice("", err, next[:min(len(next), maxAdvised)]...)
+	err = fmt.Errorf("%d of %d nodes are not back: %s", len(notBack), len(nodes), joinFirstNames(notBack))
+	return errorWithAdvice("", err, next[:min(len(next), maxAdvised)]...)
 }
 
-// reportPrerequisites returns an error if a node lacks a prerequisite, or if that is unknown.
-func (a *app) reportPrerequisites(gates []doctorCheck, nodes int) error {
+// missingPrerequisitesError returns an error if a node lacks a prerequisite, or if that is unknown.
+func (a *app) missingPrerequisitesError(gates []doctorCheck, nodes int) error {
 	var lacking []string
 	for _, g := range gates {
 		if g.What == gatePrerequisites && g.Found != "yes" {
@@ -139,17 +139,17 @@ func (a *app) reportPrerequisites(gates []doctorCheck, nodes int) error {
 	if len(lacking) == 0 {
 		return nil
 	}
-	err := fmt.Errorf("%d of %d nodes lack a prerequisite of an upgrade: %s", len(lacking), nodes, abbreviateNames(lacking))
-	return withAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
+	err := fmt.Errorf("%d of %d nodes lack a prerequisite of an upgrade: %s", len(lacking), nodes, joinFirstNames(lacking))
+	return errorWithAdvice("", err, a.formatOriginalCommand()+"   # once the cause is corrected")
 }
 
-// checkSwitchPassword looks up the password for a test of rebuilt workers. Its absence is no failure,
+// checkSwitchPasswordExists looks up the password for a test of rebuilt workers. Its absence is no failure,
 // because the test of later releases gets the password from Vault by itself.
-func checkSwitchPassword(ctx context.Context, s *site.Site) doctorCheck {
+func checkSwitchPasswordExists(ctx context.Context, s *site.Site) doctorCheck {
 	checks := []doctorCheck{{What: "switch password", Field: "secrets", run: func(ctx context.Context) error {
 		return discardValue(s.NCN.Credentials.Credential(ctx, ncn.SwitchAdmin))
 	}}}
-	runChecks(ctx, checks, describeCheck)
+	runChecksConcurrently(ctx, checks, verdictForErrorKind)
 	c := checks[0]
 	if c.Found == string(lifecycle.NotFound) {
 		c.Found, c.Why = "absent", "in older releases of CSM, a rebuilt worker fails its BGP test without the "+
@@ -158,10 +158,10 @@ func checkSwitchPassword(ctx context.Context, s *site.Site) doctorCheck {
 	return c
 }
 
-func describeCheck(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
+func verdictForErrorKind(kind lifecycle.Kind) string { return cmp.Or(string(kind), "good") }
 
-// markDownNodes finds the unanswered logins that are no fault of the site file: the node is down.
-func markDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []doctorCheck) {
+// markChecksOfDownNodes finds the unanswered logins that are no fault of the site file: the node is down.
+func markChecksOfDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, checks []doctorCheck) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	for i, c := range checks {
@@ -170,14 +170,14 @@ func markDownNodes(ctx context.Context, s *site.Site, nodes []lifecycle.Node, ch
 			continue
 		}
 		at := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Name == c.Node })
-		if why := explainDown(ctx, s, nodes[at]); why != "" {
+		if why := findNodeDownEvidence(ctx, s, nodes[at]); why != "" {
 			checks[i].Found, checks[i].Field, checks[i].Why = "down", "", why
 		}
 	}
 }
 
-// explainDown returns the evidence of the BMC or of Kubernetes that a node is down, or "".
-func explainDown(ctx context.Context, s *site.Site, n lifecycle.Node) string {
+// findNodeDownEvidence returns the evidence of the BMC or of Kubernetes that a node is down, or "".
+func findNodeDownEvidence(ctx context.Context, s *site.Site, n lifecycle.Node) string {
 	if n.BMC != "" {
 		if state, err := s.NCN.Power.State(ctx, bmcOf(n)); err == nil && state == power.Off {
 			return "the node is off"
@@ -191,8 +191,8 @@ func explainDown(ctx context.Context, s *site.Site, n lifecycle.Node) string {
 	return ""
 }
 
-// runChecks runs checks at the same time, and fills in their answers.
-func runChecks(ctx context.Context, checks []doctorCheck, verdict func(lifecycle.Kind) string) {
+// runChecksConcurrently runs checks at the same time, and fills in their answers.
+func runChecksConcurrently(ctx context.Context, checks []doctorCheck, verdict func(lifecycle.Kind) string) {
 	var group errgroup.Group
 	group.SetLimit(32)
 	for i := range checks {
@@ -236,14 +236,14 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 		return discardValue(n.Kube.Nodes(ctx))
 	})
 	add(s.Compute.WLM != nil && s.File.Gateway == "", "slurm", "slurm", func(ctx context.Context) error {
-		return discardValue(s.Compute.WLM.Nodes(ctx, []string{"ncnctl-doctor"})) // an unknown node is no error
+		return discardValue(s.Compute.WLM.NodeStates(ctx, []string{"ncnctl-doctor"})) // an unknown node is no error
 	})
 	add(n.Etcd != nil, "etcd", "etcd, secrets", func(ctx context.Context) error {
 		return discardValue(n.Etcd.Members(ctx))
 	})
 	add(n.Backups != nil, "backups", "backups, s3, secrets", func(ctx context.Context) error {
 		if c.Write {
-			return backup.CheckStore(ctx, n.Backups)
+			return backup.CheckStoreRoundTrip(ctx, n.Backups)
 		}
 		return discardValue(n.Backups.List(ctx, "ncn-backups/doctor/"))
 	})
@@ -255,7 +255,7 @@ func (c *doctorCmd) listServiceChecks(s *site.Site, nodes []lifecycle.Node) (che
 	})
 	shared, isEtcd := s.Journal.(*etcdjournal.Journal)
 	add(isEtcd, "journal quota", "keep", func(ctx context.Context) error {
-		size, quota, err := shared.Usage(ctx)
+		size, quota, err := shared.SizeAndQuota(ctx)
 		if err == nil && size > quota/2 {
 			err = lifecycle.Precondition.Errorf("etcd uses %d of %d MiB; compact and defragment", size>>20, quota>>20)
 		}
@@ -271,16 +271,16 @@ func (c *doctorCmd) listNodeChecks(s *site.Site, nodes []lifecycle.Node) (checks
 				checks = append(checks, doctorCheck{What: what, Node: n.Name, Field: field, run: run})
 			}
 		}
-		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkLogin(ctx, s, n) })
-		add(n.XName == "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkPlainLogin(ctx, s, n) })
+		add(n.XName != "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkLoginAndXName(ctx, s, n) })
+		add(n.XName == "", "ssh", "ssh, nodes", func(ctx context.Context) error { return checkRootAndBootID(ctx, s, n) })
 		add(n.BMC != "", "bmc", "bmcs, nodes, secrets", func(ctx context.Context) error {
 			if _, err := s.NCN.Power.State(ctx, bmcOf(n)); err != nil {
 				return err
 			}
-			return power.CheckPermitted(ctx, s.NCN.Power, bmcOf(n))
+			return power.CheckWritePermitted(ctx, s.NCN.Power, bmcOf(n))
 		})
 		add(n.BMC != "" && c.Ciphers, "ciphers", "", func(ctx context.Context) error {
-			suites, err := ipmi.Probe(ctx, n.BMC) // sends no password
+			suites, err := ipmi.ProbeCipherSuites(ctx, n.BMC) // sends no password
 			if err == nil && suites.AcceptsCipherZero {
 				return lifecycle.Denied.Errorf("the BMC accepts cipher suite 0: disable it with the vendor's tool")
 			}
@@ -299,8 +299,8 @@ func bmcOf(n lifecycle.Node) power.BMC {
 	return power.BMC{Name: name, Host: n.BMC}
 }
 
-// checkLogin checks the login, the host key, and that the machine has the xname of the inventory.
-func checkLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error {
+// checkLoginAndXName checks the login, the host key, and that the machine has the xname of the inventory.
+func checkLoginAndXName(ctx context.Context, s *site.Site, n lifecycle.Node) error {
 	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncn.inspect", Script: ncn.Scripts()["ncn.inspect"]})
 	if err == nil && !strings.Contains("\n"+string(out.Stdout), "\nxname "+n.XName+"\n") {
 		return lifecycle.Precondition.Errorf("another machine answers; the inventory has %s here", n.XName)
@@ -308,8 +308,8 @@ func checkLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error {
 	return err
 }
 
-// checkPlainLogin checks that commands run as root, on the machine whose boot ID Kubernetes has.
-func checkPlainLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error {
+// checkRootAndBootID checks that commands run as root, on the machine whose boot ID Kubernetes has.
+func checkRootAndBootID(ctx context.Context, s *site.Site, n lifecycle.Node) error {
 	const script = `cat /proc/sys/kernel/random/boot_id; [ -w /etc ] || [ -w /run ] || echo unprivileged`
 	out, err := s.NCN.Exec.Run(ctx, n, lifecycle.Command{Name: "ncnctl.login", Script: script, ReadOnly: true})
 	if err != nil {
@@ -326,8 +326,8 @@ func checkPlainLogin(ctx context.Context, s *site.Site, n lifecycle.Node) error 
 	return err
 }
 
-// listGates returns the same gates for each node. Only a site with BSS boots from the network.
-func listGates(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []doctorCheck) {
+// listNodeGateChecks returns the same gates for each node. Only a site with BSS boots from the network.
+func listNodeGateChecks(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []doctorCheck) {
 	for _, n := range nodes {
 		h := s.Host(n.Name)
 		add := func(what string, run func(context.Context) error) {
@@ -335,7 +335,7 @@ func listGates(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []d
 		}
 		add("may go down", func(ctx context.Context) error { return ncn.MayGoDown(ctx, h) })
 		if s.BSS != nil {
-			image, all := optionsFor(upgrade, n.Role)
+			image, all := upgradeOptionsForRole(upgrade, n.Role)
 			add("can return", func(ctx context.Context) error { return ncn.CanReturn(ctx, h, image) })
 			add(gatePrerequisites, func(ctx context.Context) error { return ncn.CheckPrerequisites(ctx, h, all...) })
 		}
@@ -344,8 +344,8 @@ func listGates(s *ncn.Site, nodes []lifecycle.Node, upgrade ncn.Spec) (gates []d
 	return gates
 }
 
-// optionsFor returns the options of an upgrade for a node of that role. image may be nil.
-func optionsFor(upgrade ncn.Spec, role lifecycle.Role) (image ncn.Option, all []ncn.Option) {
+// upgradeOptionsForRole returns the options of an upgrade for a node of that role. image may be nil.
+func upgradeOptionsForRole(upgrade ncn.Spec, role lifecycle.Role) (image ncn.Option, all []ncn.Option) {
 	if next := upgrade.ImageFor(role); next != nil {
 		image = ncn.Image(next.Path, next.Version)
 	}
@@ -356,8 +356,8 @@ func optionsFor(upgrade ncn.Spec, role lifecycle.Role) (image ncn.Option, all []
 	return image, all
 }
 
-// printGates prints a row for each node, and the reasons below the table.
-func (a *app) printGates(gates []doctorCheck, nodes int) {
+// printGateResults prints a row for each node, and the reasons below the table.
+func (a *app) printGateResults(gates []doctorCheck, nodes int) {
 	if len(gates) == 0 {
 		return
 	}
@@ -373,6 +373,6 @@ func (a *app) printGates(gates []doctorCheck, nodes int) {
 	fmt.Fprintln(a.stdout)
 	a.printTable(rows)
 	for _, g := range gates {
-		printField(a.stdout, g.Node+", "+g.What, g.Why)
+		printFieldIfSet(a.stdout, g.Node+", "+g.What, g.Why)
 	}
 }

@@ -57,18 +57,18 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 			o.Kubernetes().ChangeNode("ncn-w002", func(n *kube.Node) { n.Labels["iuf-prevent-rollout"] = "true" })
 		}},
 		"lsmod": {node: "ncn-w002", takeAway: func(o operator) {
-			o.ProjectByDVS(workers...)
+			o.EnableDVSProjection(workers...)
 			o.removeFile("/sys/module/dvs", "ncn-w003")
 		}},
 		"CPS pod": {node: "ncn-w002", takeAway: func(o operator) {
-			o.ProjectByDVS("ncn-w001", "ncn-w002")
+			o.EnableDVSProjection("ncn-w001", "ncn-w002")
 			o.createFile("ncn-w003", "/sys/module/dvs/version")
 		}},
 		"sbps-marshal": {node: "ncn-w002", flags: "--waive iscsi-sessions=manual", takeAway: func(o operator) {
-			o.ProjectByISCSI(workers...)
-			o.Machine("ncn-w003").SetService("sbps-marshal.service", false)
+			o.EnableISCSIProjection(workers...)
+			o.Machine("ncn-w003").SetServiceEnabled("sbps-marshal.service", false)
 		}},
-		"iscsi_post_rollout.sh": {node: "ncn-w002", takeAway: func(o operator) { o.ProjectByISCSI(workers...) }},
+		"iscsi_post_rollout.sh": {node: "ncn-w002", takeAway: func(o operator) { o.EnableISCSIProjection(workers...) }},
 		"unmount-lustre": {node: "ncn-w002", takeAway: func(o operator) {
 			require.NoError(o.t, o.Kubernetes().SetObject(kube.Object{JSON: json.RawMessage(`{
 				"apiVersion": "cray-nls.hpe.com/v1", "kind": "Hook",
@@ -79,7 +79,7 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 		"EtcdCluster":      {node: "ncn-m002", flags: image, takeAway: prepare("5.2.54", "1.5.2")},
 		"cleanup.sh": {node: "ncn-w002", takeAway: func(o operator) {
 			require.NoError(o.t, bss.Update(o.t.Context(), o.BSS(), o.Machine("ncn-w002").XName(), func(e *bss.Entry) error {
-				return bss.SetUser(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
+				return bss.SetUserData(e, "runcmd", []any{"touch /etc/cray/kubernetes/upgrade"})
 			}))
 		}},
 		"docs-csm": {node: "ncn-m001", takeAway: func(o operator) { o.removeFile(fakes.DocsRPM, "ncn-m001") }},
@@ -111,7 +111,7 @@ func TestMissingPrerequisiteFailsDoctorAndDryRun(t *testing.T) {
 
 func TestWaiverIsShownAndSatisfiesDoctor(t *testing.T) {
 	asOperator(t, fakes.CSM16, func(o operator) {
-		o.ProjectByISCSI("ncn-w001", "ncn-w002", "ncn-w003")
+		o.EnableISCSIProjection("ncn-w001", "ncn-w002", "ncn-w003")
 		o.requireExit(exitRefused, "rebuild ncn-w001 --confirm ncn-w001")
 		o.requireExit(exitOK, "doctor --waive iscsi-sessions=ticket-7")
 		o.requireExit(exitRefused, "doctor --waive identify=haste")

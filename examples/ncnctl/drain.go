@@ -86,14 +86,14 @@ func (c *drainCmd) printDryRun(ctx context.Context, a *app, s *site.Site, args *
 		if err != nil {
 			return err
 		}
-		predictions, refusal = append(predictions, p), cmp.Or(refusal, p.Err())
+		predictions, refusal = append(predictions, p), cmp.Or(refusal, p.RefusalError())
 	}
-	err = a.printResult(map[string]any{"cluster": s.File.Cluster, "predictions": predictions}, func() {
+	err = a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "predictions": predictions}, func() {
 		for _, p := range predictions {
-			a.printPrediction(p)
+			a.printDrainPrediction(p)
 		}
 	})
-	return cmp.Or(err, withAdvice("", refusal, "ncnctl drain --help"))
+	return cmp.Or(err, errorWithAdvice("", refusal, "ncnctl drain --help"))
 }
 
 func predictDrain(ctx context.Context, h ncn.Host, args *ncn.DrainArgs) (*kube.Prediction, error) {
@@ -103,16 +103,16 @@ func predictDrain(ctx context.Context, h ncn.Host, args *ncn.DrainArgs) (*kube.P
 	return ncn.PredictDrain(ctx, h, ncn.WithDrain(*args))
 }
 
-func (a *app) printPrediction(p *kube.Prediction) {
+func (a *app) printDrainPrediction(p *kube.Prediction) {
 	cordon := "not cordoned"
 	if p.Cordoned {
 		cordon = "cordoned by " + p.CordonedBy
 	}
-	printLine(a.stdout, "%s is %s", p.Node, cordon)
+	printSanitizedLine(a.stdout, "%s is %s", p.Node, cordon)
 	pods := [][]string{{"POD", "OWNER", "WHAT", "WHY"}}
 	budgets := [][]string{{"BUDGET", "ALLOWED", "HEALTHY", "DESIRED", "PODS"}}
 	for _, f := range p.Pods {
-		pods = append(pods, formatPod(f))
+		pods = append(pods, podForecastRow(f))
 		for _, b := range f.Budgets {
 			name, allowed := f.Pod.Namespace+"/"+b.Name, strconv.Itoa(b.Allowed)
 			if b.NeverAllows {
@@ -130,12 +130,12 @@ func (a *app) printPrediction(p *kube.Prediction) {
 			fmt.Fprintln(a.stdout)
 		}
 	}
-	if p.IsEmpty() {
+	if p.IsNodeDrained() {
 		fmt.Fprintln(a.stdout, "Nothing is left to be evicted.")
 	}
 }
 
-func formatPod(f kube.PodForecast) []string {
+func podForecastRow(f kube.PodForecast) []string {
 	what, why := string(f.Action), f.Reason
 	if f.Blocked {
 		what += ", waits"
@@ -146,22 +146,22 @@ func formatPod(f kube.PodForecast) []string {
 	return []string{f.Pod.String(), f.Owner, what, why}
 }
 
-// printEvictions tells the user what a drain does to pods. args may be nil.
-func printEvictions(w io.Writer, args *ncn.DrainArgs) {
+// printEvictionPolicy tells the user what a drain does to pods. args may be nil.
+func printEvictionPolicy(w io.Writer, args *ncn.DrainArgs) {
 	data := "the data of their emptyDir volumes is lost"
 	if args != nil && !args.EmptyDir {
 		data = "a pod with data in emptyDir volumes is refused"
 	}
-	printLine(w, "Evicted: all pods except those of DaemonSets; %s", data)
+	printSanitizedLine(w, "Evicted: all pods except those of DaemonSets; %s", data)
 	if args == nil {
 		return
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(args.Namespaces)) {
 		switch rule := args.Namespaces[namespace]; rule.Action {
 		case kube.Skip:
-			printLine(w, "Not evicted: the pods of namespace %s", namespace)
+			printSanitizedLine(w, "Not evicted: the pods of namespace %s", namespace)
 		case kube.Delete:
-			printLine(w, "Deleted in spite of their budgets: the pods of namespace %s: %s", namespace, rule.Reason)
+			printSanitizedLine(w, "Deleted in spite of their budgets: the pods of namespace %s: %s", namespace, rule.Reason)
 		}
 	}
 }

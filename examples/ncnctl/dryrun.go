@@ -12,11 +12,11 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// dryRun prints the consequences of a request, its schedule, and the verdict on each step. dryRun
+// runAndPrintDryRun prints the consequences of a request, its schedule, and the verdict on each step. dryRun
 // returns an error if a host or a step would be refused.
-func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration) error {
+func (a *app) runAndPrintDryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration) error {
 	p.Policy.MaxConcurrent = cmp.Or(r.maxConcurrent, p.Policy.MaxConcurrent)
-	schedule, err := computeSchedule(ctx, p, each)
+	schedule, err := previewRolloutSchedule(ctx, p, each)
 	if err != nil {
 		return err
 	}
@@ -25,18 +25,18 @@ func (a *app) dryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout,
 		return cmp.Or(r.refusal, err)
 	}
 	data := map[string]any{"cluster": a.site.File.Cluster, "forecast": r.forecast, "schedule": schedule, "job": status}
-	err = a.printResult(data, func() {
-		a.printReview(a.stdout, p, r)
+	err = a.printInOutputFormat(data, func() {
+		a.printJobPreview(a.stdout, p, r)
 		if len(p.Hosts) > 1 || len(schedule.NotStarted) > 0 {
 			a.printSchedule(schedule)
 		}
-		a.printVerdicts(status)
+		a.printDryRunVerdicts(status)
 	})
-	return cmp.Or(err, r.refusal, findRefusal(status))
+	return cmp.Or(err, r.refusal, dryRunRefusalError(status))
 }
 
-// computeSchedule assumes that the hosts that are out of service now stay so.
-func computeSchedule(ctx context.Context, r *rollout.Rollout, each time.Duration) (rollout.Schedule, error) {
+// previewRolloutSchedule assumes that the hosts that are out of service now stay so.
+func previewRolloutSchedule(ctx context.Context, r *rollout.Rollout, each time.Duration) (rollout.Schedule, error) {
 	var out []lifecycle.Outage
 	if r.Unavailable != nil {
 		var err error
@@ -59,22 +59,22 @@ func (a *app) printSchedule(s rollout.Schedule) {
 	fmt.Fprintln(a.stdout)
 	a.printTable(rows)
 	if len(s.NotStarted) > 0 {
-		printLine(a.stdout, "Not started: %s: %s", abbreviateNames(s.NotStarted), s.Reason)
+		printSanitizedLine(a.stdout, "Not started: %s: %s", joinFirstNames(s.NotStarted), s.Reason)
 		return
 	}
-	printLine(a.stdout, "Takes %v; at most %d unavailable, first at %s",
+	printSanitizedLine(a.stdout, "Takes %v; at most %d unavailable, first at %s",
 		s.End.Sub(s.Start).Round(time.Second), len(s.Peak.Hosts), formatTime(s.Peak.Time))
 }
 
-// printVerdicts prints all steps of a single host. Of several hosts, it prints only the refusals.
-func (a *app) printVerdicts(status job.Status) {
+// printDryRunVerdicts prints all steps of a single host. Of several hosts, it prints only the refusals.
+func (a *app) printDryRunVerdicts(status job.Status) {
 	rows := [][]string{{"HOST", "STEP", "VERDICT", "WHAT"}}
 	for _, h := range status.Hosts {
 		if len(h.Steps) == 0 && h.Message != "" {
 			rows = append(rows, []string{h.Name, "", string(h.State), h.Message})
 		}
 		for _, step := range h.Steps {
-			if len(status.Hosts) == 1 || wouldFail(step) {
+			if len(status.Hosts) == 1 || wouldBeRefused(step) {
 				rows = append(rows, []string{h.Name, step.ID, string(step.Outcome), cmp.Or(step.Message, step.Summary)})
 			}
 		}
@@ -87,12 +87,12 @@ func (a *app) printVerdicts(status job.Status) {
 	a.printTable(rows)
 }
 
-func wouldFail(step lifecycle.StepStatus) bool {
+func wouldBeRefused(step lifecycle.StepStatus) bool {
 	return string(step.Outcome) == string(lifecycle.VerdictRefused)
 }
 
-// findRefusal gives all refusals one kind, and so one exit code.
-func findRefusal(status job.Status) error {
+// dryRunRefusalError gives all refusals one kind, and so one exit code.
+func dryRunRefusalError(status job.Status) error {
 	if err := status.Err(); err != nil {
 		return lifecycle.Precondition.Errorf("%s", err.Error())
 	}

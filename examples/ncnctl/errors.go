@@ -35,46 +35,46 @@ func (f *commandError) Error() string { return f.err.Error() }
 
 func (f *commandError) Unwrap() error { return f.err }
 
-// withAdvice adds to an error what failed, and the commands to type next. withAdvice returns nil for nil.
-func withAdvice(what string, err error, next ...string) error {
+// errorWithAdvice adds to an error what failed, and the commands to type next. errorWithAdvice returns nil for nil.
+func errorWithAdvice(what string, err error, next ...string) error {
 	if err == nil {
 		return nil
 	}
 	return &commandError{what: what, err: err, next: next}
 }
 
-// reportError prints an error, cause first, and returns the exit code.
-func (a *app) reportError(err error) int {
+// printErrorReturnExitCode prints an error, cause first, and returns the exit code.
+func (a *app) printErrorReturnExitCode(err error) int {
 	if err == nil {
 		return exitOK
 	}
 	f := &commandError{err: err}
 	errors.As(err, &f)
-	a.printStatus("ncnctl: %s", sanitizeLine(formatCause(f.err, "")))
-	a.printStatus("%s: %s", sanitizeLine(cmp.Or(f.what, a.name)), cmp.Or(f.result, describeResult(f.err)))
+	a.printToStderr("ncnctl: %s", translateAndSanitizeLine(formatCause(f.err, "")))
+	a.printToStderr("%s: %s", translateAndSanitizeLine(cmp.Or(f.what, a.name)), cmp.Or(f.result, describeErrorOutcome(f.err)))
 	if len(f.next) == 0 {
-		f.next = a.listOverrideCommands(f.err, a.formatOriginalCommand)
+		f.next = a.suggestRefusalOverrides(f.err, a.formatOriginalCommand)
 	}
 	if len(f.next) == 0 {
-		f.next = []string{a.suggestNextCommand(f.err)}
+		f.next = []string{a.suggestCommandForError(f.err)}
 	}
 	a.printAdvice(f)
-	return cmp.Or(f.code, exitCode(f.err))
+	return cmp.Or(f.code, exitCodeForError(f.err))
 }
 
 func (a *app) printAdvice(f *commandError) {
 	for _, hint := range f.hints {
-		printField(a.stderr, "hint", hint)
+		printFieldIfSet(a.stderr, "hint", hint)
 	}
 	for _, command := range f.next {
-		a.printStatus("next: %s", command)
+		a.printToStderr("next: %s", command)
 	}
 }
 
 // formatCause returns the text of an error as one line, without the state of its run. The line begins
 // with the error's host, unless that is the known one.
 func formatCause(err error, known string) string {
-	text, host := lifecycle.CauseText(err), hostOf(err)
+	text, host := lifecycle.CauseText(err), hostOfError(err)
 	if host != "" {
 		text = strings.TrimPrefix(strings.ReplaceAll(text, ": "+host+": ", ": "), host+": ")
 	}
@@ -84,8 +84,8 @@ func formatCause(err error, known string) string {
 	return strings.ReplaceAll(strings.TrimSpace(text), "\n", "; ")
 }
 
-// hostOf returns the host that an error is about, or "".
-func hostOf(err error) string {
+// hostOfError returns the host that an error is about, or "".
+func hostOfError(err error) string {
 	for e := (*lifecycle.Error)(nil); errors.As(err, &e); err = e.Err {
 		if e.Host != "" {
 			return e.Host
@@ -94,7 +94,7 @@ func hostOf(err error) string {
 	return ""
 }
 
-func exitCode(err error) int {
+func exitCodeForError(err error) int {
 	state := lifecycle.StateOf(err)
 	switch {
 	case err == nil:
@@ -118,9 +118,9 @@ func exitCode(err error) int {
 	return exitFailed
 }
 
-// describeResult says in a few words how a command with this error ended.
-func describeResult(err error) string {
-	switch code := exitCode(err); {
+// describeErrorOutcome says in a few words how a command with this error ended.
+func describeErrorOutcome(err error) string {
+	switch code := exitCodeForError(err); {
 	case code == exitRefused, code == exitLocked:
 		return "refused, nothing was changed"
 	case code == exitNeedsHuman:
@@ -131,30 +131,30 @@ func describeResult(err error) string {
 	return "failed"
 }
 
-// suggestNextCommand returns the command that helps most after an error that brings no advice of its own.
-func (a *app) suggestNextCommand(err error) string {
+// suggestCommandForError returns the command that helps most after an error that brings no advice of its own.
+func (a *app) suggestCommandForError(err error) string {
 	var locked *lifecycle.LockedError
 	switch {
 	case errors.As(err, new(*ncn.SelfTargetError)):
-		return a.formatCommand("move", "NODE")
+		return a.formatNcnctlCommand("move", "NODE")
 	case errors.As(err, &locked) && locked.Run != "":
-		return a.formatCommand("show", locked.Run)
-	case errors.Is(err, lifecycle.Precondition) && hostOf(err) != "":
-		return a.formatCommand("show", hostOf(err))
+		return a.formatNcnctlCommand("show", locked.Run)
+	case errors.Is(err, lifecycle.Precondition) && hostOfError(err) != "":
+		return a.formatNcnctlCommand("show", hostOfError(err))
 	}
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid:
 		return fmt.Sprintf("ncnctl %s --help", a.name)
 	case lifecycle.NotFound, lifecycle.Conflict:
-		return a.formatCommand("nodes")
+		return a.formatNcnctlCommand("nodes")
 	case lifecycle.Canceled:
 		return a.formatOriginalCommand()
 	}
-	return a.formatCommand("doctor")
+	return a.formatNcnctlCommand("doctor")
 }
 
-// formatCommand returns a command line of this program with these arguments, for the same site.
-func (a *app) formatCommand(args ...string) string {
+// formatNcnctlCommand returns a command line of this program with these arguments, for the same site.
+func (a *app) formatNcnctlCommand(args ...string) string {
 	list := []string{"ncnctl"}
 	if a.Site != "" && a.Site != defaultSite {
 		list = append(list, "--site", a.Site)
@@ -173,7 +173,7 @@ func shellJoin(list []string) string {
 	var quoted []string
 	for _, w := range list {
 		if w == "" || strings.Trim(w, plain) != "" {
-			w = "'" + strings.ReplaceAll(sanitizeLine(w), "'", `'\''`) + "'"
+			w = "'" + strings.ReplaceAll(translateAndSanitizeLine(w), "'", `'\''`) + "'"
 		}
 		quoted = append(quoted, w)
 	}

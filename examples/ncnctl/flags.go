@@ -72,8 +72,8 @@ func (i *imageFlag) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// parseValues reads each value as JSON, or else as text. Numbers stay as they were written.
-func parseValues(texts map[string]string) map[string]any {
+// parseJSONOrTextValues reads each value as JSON, or else as text. Numbers stay as they were written.
+func parseJSONOrTextValues(texts map[string]string) map[string]any {
 	if len(texts) == 0 {
 		return nil
 	}

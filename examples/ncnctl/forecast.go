@@ -14,47 +14,47 @@ import (
 
 // printForecast prints what a request does to each node, and which data is lost.
 func printForecast(w io.Writer, spec ncn.Spec, f *ncn.Forecast) {
-	printLine(w, "%s: %s", spec.Op, spec.Op.Summary())
+	printSanitizedLine(w, "%s: %s", spec.Op, spec.Op.Summary())
 	for _, n := range f.Nodes {
-		printLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
-		printField(w, "  Runs", n.RunningImage)
-		printField(w, "  Boots", n.NextImage)
+		printSanitizedLine(w, "%s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName, n.Kubelet))
+		printFieldIfSet(w, "  Runs", n.RunningImage)
+		printFieldIfSet(w, "  Boots", n.NextImage)
 		if n.UpToDate {
-			printLine(w, "  Runs that image already, and is only validated.")
+			printSanitizedLine(w, "  Runs that image already, and is only validated.")
 		}
 		printDisks(w, "Erased at once, with all data", n.Erases)
 		printDisks(w, "Erased by the node itself at its next boot", n.ErasesAtBoot)
 		printDisks(w, "Kept", n.KeptDisks)
 		if len(n.OSDs) > 0 {
-			printLine(w, "  Destroyed: the OSDs %v", n.OSDs)
+			printSanitizedLine(w, "  Destroyed: the OSDs %v", n.OSDs)
 		}
-		printField(w, "  Gets the files of", n.Backup)
+		printFieldIfSet(w, "  Gets the files of", n.Backup)
 		switch {
 		case n.Unreachable && n.Role == lifecycle.Storage && len(n.OSDs) == 0:
-			printLine(w, "  WARNING: %s does not answer. Check that both system disks are present, and are its "+
+			printSanitizedLine(w, "  WARNING: %s does not answer. Check that both system disks are present, and are its "+
 				"smallest disks: images before CSM 1.5 may otherwise install onto an OSD.", n.Node)
 		case n.Unreachable:
-			printLine(w, "  WARNING: %s does not answer. Its boot erases all its disks unseen.", n.Node)
+			printSanitizedLine(w, "  WARNING: %s does not answer. Its boot erases all its disks unseen.", n.Node)
 		}
 		if n.Alive {
-			printLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.", n.Node)
+			printSanitizedLine(w, "  WARNING: %s seems to be alive. Changes since its last backup would be lost.", n.Node)
 		}
 		if n.Armed && !spec.Op.Erases() {
-			printLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
+			printSanitizedLine(w, "  WARNING: %s is armed: its next boot erases its disks, unless it is disarmed.", n.Node)
 		}
-		printField(w, "  Would be refused", n.Refused)
+		printFieldIfSet(w, "  Would be refused", n.Refused)
 	}
 	if slices.ContainsFunc(f.Nodes, func(n ncn.NodeForecast) bool { return n.Drains }) {
-		printEvictions(w, spec.Drain)
+		printEvictionPolicy(w, spec.Drain)
 	}
 	if spec.Force != "" {
-		printLine(w, "WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
+		printSanitizedLine(w, "WARNING: --force skips the gates. Pods end uncleanly, and etcd or Ceph may lose its quorum.")
 	}
 	for _, check := range slices.Sorted(maps.Keys(spec.Waive)) {
-		printField(w, "Waived for all nodes of the job", check+" ("+spec.Waive[check]+")")
+		printFieldIfSet(w, "Waived for all nodes of the job", check+" ("+spec.Waive[check]+")")
 	}
-	printTolerance(w, "etcd tolerates failures of masters", f.Etcd)
-	printTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
+	printFaultTolerance(w, "etcd tolerates failures of masters", f.Etcd)
+	printFaultTolerance(w, "Ceph tolerates failures of storage nodes", f.Ceph)
 }
 
 func printDisks(w io.Writer, heading string, disks []ncn.Disk) {
@@ -69,14 +69,14 @@ func printDisks(w io.Writer, heading string, disks []ncn.Disk) {
 	writeTable(w, rows, nil)
 }
 
-func printTolerance(w io.Writer, what string, t *ncn.Tolerance) {
+func printFaultTolerance(w io.Writer, what string, t *ncn.Tolerance) {
 	if t != nil {
-		printLine(w, "%s: %d now, %d at the worst moment", what, t.Now, t.Worst)
+		printSanitizedLine(w, "%s: %d now, %d at the worst moment", what, t.Now, t.Worst)
 	}
 }
 
-// printStuckPods warns of the pods whose disruption budgets never allow an eviction.
-func printStuckPods(ctx context.Context, w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast) {
+// warnOfUnevictablePods warns of the pods whose disruption budgets never allow an eviction.
+func warnOfUnevictablePods(ctx context.Context, w io.Writer, s *ncn.Site, spec ncn.Spec, f *ncn.Forecast) {
 	for _, n := range f.Nodes {
 		if !n.Drains {
 			continue
@@ -87,7 +87,7 @@ func printStuckPods(ctx context.Context, w io.Writer, s *ncn.Site, spec ncn.Spec
 		}
 		for _, pod := range prediction.BlockedPods() {
 			if slices.ContainsFunc(pod.Budgets, func(b kube.BudgetStatus) bool { return b.NeverAllows }) {
-				printLine(w, "WARNING: the drain of %s could never evict %s: %s", n.Node, pod.Pod, pod.Reason)
+				printSanitizedLine(w, "WARNING: the drain of %s could never evict %s: %s", n.Node, pod.Pod, pod.Reason)
 			}
 		}
 	}

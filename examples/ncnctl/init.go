@@ -6,13 +6,13 @@ import (
 	"github.com/ncnkit/lifecycle/examples/site"
 )
 
-type initCmd struct {
+type initSiteFileCmd struct {
 	Kind    string `arg:"" optional:"" enum:"csm,kubernetes,slurm" default:"csm" help:"One of ${enum}. Default: csm."`
 	Cluster string `placeholder:"NAME" help:"Name of the cluster, which confirmations ask for. Default: the kind."`
 }
 
 // Help shows examples.
-func (*initCmd) Help() string {
+func (*initSiteFileCmd) Help() string {
 	return "The file is that of --site. An existing file is never replaced.\n\n" + formatExamples(
 		"init csm --cluster eniac",
 		"init slurm --site /etc/ncnctl/site.yaml",
@@ -20,10 +20,10 @@ func (*initCmd) Help() string {
 }
 
 // Run writes the site file.
-func (c *initCmd) Run(a *app) error {
-	if err := site.Create(a.Site, c.Kind, cmp.Or(c.Cluster, c.Kind)); err != nil {
-		return withAdvice("", err, a.formatCommand("init", "--help"))
+func (c *initSiteFileCmd) Run(a *app) error {
+	if err := site.WriteTemplateFile(a.Site, c.Kind, cmp.Or(c.Cluster, c.Kind)); err != nil {
+		return errorWithAdvice("", err, a.formatNcnctlCommand("init", "--help"))
 	}
-	a.printStatus("wrote %s; read its comments\nnext: %s", a.Site, a.formatCommand("doctor"))
+	a.printToStderr("wrote %s; read its comments\nnext: %s", a.Site, a.formatNcnctlCommand("doctor"))
 	return nil
 }

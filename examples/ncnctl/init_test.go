@@ -89,7 +89,7 @@ func TestMissingAccessIsNamed(t *testing.T) {
 		"admin-client-auth":          removeSecret("default", "admin-client-auth"),
 		"config-data-s3-credentials": removeSecret("default", "config-data-s3-credentials"),
 		"kube-etcdbackup-etcd":       removeSecret("kube-system", "kube-etcdbackup-etcd"),
-		"x3000c0s1b0":                func(_ *testing.T, l *lab.Lab) { l.Cluster().UnlistBMC("ncn-m001") },
+		"x3000c0s1b0":                func(_ *testing.T, l *lab.Lab) { l.Cluster().RemoveNodeFromHSM("ncn-m001") },
 		"SCSD":                       func(_ *testing.T, l *lab.Lab) { l.Cluster().SetBMCCredential("ncn-m001", lifecycle.Credential{}) },
 		"bmcs.locks.allowLocked":     func(t *testing.T, l *lab.Lab) { editSiteFile(t, l, "allowLocked:", "allowUnasked:") },
 		"set ca in the site file": func(t *testing.T, l *lab.Lab) {
@@ -115,7 +115,7 @@ func TestFirstMasterWithABMCOnTheSiteNetwork(t *testing.T) {
 	l := initStockLab(t, lab.Config{Release: fakes.CSM16, Masters: 3, Workers: 2, Storage: 1})
 	login, err := l.Cluster().BMCCredential(t.Context(), "x3000c0s1b0")
 	require.NoError(t, err)
-	l.Cluster().UnlistBMC("ncn-m001")
+	l.Cluster().RemoveNodeFromHSM("ncn-m001")
 	requireExit(t, l, exitFailed, "doctor")
 
 	data := map[string]string{"username": login.Username, "password": login.Password.Reveal()}

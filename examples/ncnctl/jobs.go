@@ -13,7 +13,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type jobsCmd struct {
+type listJobsCmd struct {
 	Open  bool              `help:"Only jobs that have not ended."`
 	Kind  string            `help:"Only this kind: ncn, crus, maintenance, or an operation such as rebuild."`
 	Host  string            `help:"Only jobs with this host."`
@@ -22,14 +22,14 @@ type jobsCmd struct {
 }
 
 // Run lists the jobs. If a job cannot be read, Run lists the others and then returns an error.
-func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
+func (c *listJobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	list, listErr := c.listJobs(ctx, jobs)
 	if len(list) == 0 && listErr != nil {
 		return listErr
 	}
-	err := a.printResult(map[string]any{"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...)}, func() {
+	err := a.printInOutputFormat(map[string]any{"cluster": a.site.File.Cluster, "jobs": append([]job.Status{}, list...)}, func() {
 		if len(list) == 0 {
-			a.printStatus("no jobs")
+			a.printToStderr("no jobs")
 			return
 		}
 		rows := [][]string{{"JOB", "KIND", "STATE", "HOSTS", "PROGRESS", "BEGAN", "ACTOR", "DRIVER", "LABELS"}}
@@ -39,7 +39,7 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 				labels = append(labels, key+"="+j.Labels[key])
 			}
 			rows = append(rows, []string{
-				j.ID, kindName(j), stateName(j), abbreviateNames(hostNames(j)), countHosts(j), formatTime(j.Began), j.Actor,
+				j.ID, jobOperationOrKind(j), jobStateOrPaused(j), joinFirstNames(jobHostNames(j)), formatHostStateCounts(j), formatTime(j.Began), j.Actor,
 				j.Driver, strings.Join(labels, " "),
 			})
 		}
@@ -48,31 +48,31 @@ func (c *jobsCmd) Run(ctx context.Context, a *app, jobs *job.Service) error {
 	return cmp.Or(err, listErr)
 }
 
-func (c *jobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {
+func (c *listJobsCmd) listJobs(ctx context.Context, jobs *job.Service) ([]job.Status, error) {
 	filter := job.Filter{Kind: c.Kind, Host: c.Host, Open: c.Open, Labels: c.Label, Limit: c.Limit}
 	if !slices.Contains(ncn.Ops(), ncn.Op(c.Kind)) {
 		return jobs.List(ctx, filter)
 	}
 	filter.Kind, filter.Limit = ncn.Spec{}.JobKind(), 0
 	list, err := jobs.List(ctx, filter)
-	list = slices.DeleteFunc(list, func(j job.Status) bool { return kindName(j) != c.Kind })
+	list = slices.DeleteFunc(list, func(j job.Status) bool { return jobOperationOrKind(j) != c.Kind })
 	if c.Limit > 0 {
 		list = list[:min(len(list), c.Limit)]
 	}
 	return list, err
 }
 
-type serveCmd struct{}
+type driveAllJobsCmd struct{}
 
 // Help says what stops the server.
-func (*serveCmd) Help() string {
+func (*driveAllJobsCmd) Help() string {
 	return "Ctrl-C or a closed pipe (| head) stops the jobs at their next safe point. The next server continues them."
 }
 
 // Run drives all jobs, also those that other programs made, until the user stops the program.
-func (*serveCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
-	p := a.startProgress(ctx, jobs)
+func (*driveAllJobsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
-	a.printStatus("running the jobs of %s; Ctrl-C stops this server", sanitizeLine(s.File.Cluster))
+	a.printToStderr("running the jobs of %s; Ctrl-C stops this server", translateAndSanitizeLine(s.File.Cluster))
 	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Serve(ctx)
 }

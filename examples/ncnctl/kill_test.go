@@ -55,7 +55,7 @@ func (r *killFixture) captureWipeState(c fakes.Call) error {
 		return nil
 	}
 	m := r.lab.Cluster().Machine(victim)
-	for _, name := range m.Files("/run/lifecycle/wipe") {
+	for _, name := range m.ListPathsUnder("/run/lifecycle/wipe") {
 		if text, err := m.ReadFile(name); err == nil && filepath.Base(name) == "state" {
 			r.mu.Lock()
 			r.states[m.BootID()+"\n"+string(text)] = true

@@ -14,14 +14,14 @@ import (
 	"github.com/ncnkit/lifecycle/job"
 )
 
-type logsCmd struct {
+type stepLogsCmd struct {
 	jobArg
 	Step string `arg:"" optional:"" help:"Only this step."`
 	Host string `help:"Only this host of the job."`
 }
 
 // Help shows examples.
-func (*logsCmd) Help() string {
+func (*stepLogsCmd) Help() string {
 	return formatExamples("logs ncn-w001", "logs ncn-w001 drain", "logs ID --host ncn-w002")
 }
 
@@ -37,7 +37,7 @@ type logEntry struct {
 }
 
 // Run prints every attempt at the steps, host by host.
-func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (c *stepLogsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err != nil {
 		return err
@@ -57,20 +57,20 @@ func (c *logsCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 			if err != nil && !errors.Is(err, lifecycle.NotFound) { // a host that was refused has no run
 				return err
 			}
-			entries = append(entries, listAttempts(h, records)...)
+			entries = append(entries, listStepAttempts(h, records)...)
 		}
 	}
 	entries = slices.DeleteFunc(entries, func(e logEntry) bool { return c.Step != "" && e.Step != c.Step })
 	if len(entries) == 0 && (c.Step != "" || c.Host != "") {
 		err := lifecycle.NotFound.Errorf("job %s has no record of %s", id, joinNonEmpty(" on ", c.Step, host))
-		return withAdvice("", err, a.formatCommand("show", id))
+		return errorWithAdvice("", err, a.formatNcnctlCommand("show", id))
 	}
-	return a.printResult(map[string]any{"id": id, "steps": entries}, func() { a.printLog(entries) })
+	return a.printInOutputFormat(map[string]any{"id": id, "steps": entries}, func() { a.printStepAttempts(entries) })
 }
 
-// listAttempts pairs the intents of a run with their results. A step that only reads has no intent,
+// listStepAttempts pairs the intents of a run with their results. A step that only reads has no intent,
 // and starts with the record before its result.
-func listAttempts(h job.HostStatus, records []lifecycle.Record) (entries []logEntry) {
+func listStepAttempts(h job.HostStatus, records []lifecycle.Record) (entries []logEntry) {
 	summaries := map[string]string{}
 	for _, step := range lifecycle.Summarize(records).Steps {
 		summaries[step.ID] = step.Summary
@@ -93,18 +93,18 @@ func listAttempts(h job.HostStatus, records []lifecycle.Record) (entries []logEn
 	return entries
 }
 
-func (a *app) printLog(entries []logEntry) {
+func (a *app) printStepAttempts(entries []logEntry) {
 	if len(entries) == 0 {
-		a.printStatus("no step has begun")
+		a.printToStderr("no step has begun")
 	}
 	for _, e := range entries {
 		outcome := e.Outcome
 		if !e.Ended.IsZero() {
 			outcome += ", " + formatDuration(e.Ended.Sub(e.Started))
 		}
-		printLine(a.stdout, "%s %s %s: %s: %s", formatTime(e.Started), e.Host, e.Step, outcome, e.Summary)
+		printSanitizedLine(a.stdout, "%s %s %s: %s: %s", formatTime(e.Started), e.Host, e.Step, outcome, e.Summary)
 		for line := range strings.Lines(e.Message) {
-			fmt.Fprintln(a.stdout, "  | "+sanitizeLine(strings.TrimSuffix(line, "\n")))
+			fmt.Fprintln(a.stdout, "  | "+translateAndSanitizeLine(strings.TrimSuffix(line, "\n")))
 		}
 	}
 }

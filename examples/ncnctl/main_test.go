@@ -241,7 +241,7 @@ func stripCrayServices(ts *testscript.TestScript, _ bool, args []string) {
 // downloadNodeFiles is "download NODE DIR TO": it copies the files below a directory of a node.
 func downloadNodeFiles(ts *testscript.TestScript, _ bool, args []string) {
 	m := ts.Value(labKey{}).(*lab.Lab).Cluster().Machine(args[0])
-	for _, name := range m.Files(args[1]) {
+	for _, name := range m.ListPathsUnder(args[1]) {
 		if text, err := m.ReadFile(name); err == nil {
 			to := ts.MkAbs(args[2] + strings.TrimPrefix(name, args[1]))
 			ts.Check(os.MkdirAll(filepath.Dir(to), 0o700))

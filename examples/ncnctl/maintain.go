@@ -52,27 +52,27 @@ func (c *maintainCmd) Validate() error {
 
 // Run submits a maintenance session.
 func (c *maintainCmd) Run(ctx context.Context, a *app, s *site.Site) error {
-	session, err := c.buildSession(ctx, a, s)
+	session, err := c.buildMaintenanceSession(ctx, a, s)
 	if err != nil {
 		return err
 	}
-	return a.submitJob(ctx, c.jobFlags, session, func() (jobReview, error) {
+	return a.confirmSubmitAndRun(ctx, c.jobFlags, session, func() (jobReview, error) {
 		return jobReview{spec: session, hosts: session.Hosts, describe: func(w io.Writer) {
-			printLine(w, "Maintain: %s", strings.Join(session.Hosts, ", "))
+			printSanitizedLine(w, "Maintain: %s", strings.Join(session.Hosts, ", "))
 			for _, action := range session.Actions {
-				printLine(w, "Plug-in: %s (%s)", action.Plugin, action.Type)
+				printSanitizedLine(w, "Plug-in: %s (%s)", action.Plugin, action.Type)
 			}
-			printEvictions(w, nil)
+			printEvictionPolicy(w, nil)
 		}}, nil
 	})
 }
 
-func (c *maintainCmd) buildSession(ctx context.Context, a *app, s *site.Site) (maintenance.Session, error) {
+func (c *maintainCmd) buildMaintenanceSession(ctx context.Context, a *app, s *site.Site) (maintenance.Session, error) {
 	session := maintenance.Session{
 		State: "MAINTENANCE", Workflow: "default", StartAt: maintenance.Time{Time: time.Now()}, Metadata: map[string]any{},
 	}
 	if c.File != "" {
-		if err := readSession(a.stdin, c.File, &session); err != nil {
+		if err := readMaintenanceSessionFile(a.stdin, c.File, &session); err != nil {
 			return session, err
 		}
 	}
@@ -84,7 +84,7 @@ func (c *maintainCmd) buildSession(ctx context.Context, a *app, s *site.Site) (m
 		return session, lifecycle.Invalid.Errorf("the session has no hosts: name them, or give --all")
 	}
 	for _, plugin := range c.Plugin {
-		action := maintenance.Action{Plugin: plugin, Type: maintenance.ActionHost, Metadata: parseValues(c.Set)}
+		action := maintenance.Action{Plugin: plugin, Type: maintenance.ActionHost, Metadata: parseJSONOrTextValues(c.Set)}
 		session.Actions = append(session.Actions, action)
 	}
 	if !c.NotBefore.IsZero() {
@@ -93,7 +93,7 @@ func (c *maintainCmd) buildSession(ctx context.Context, a *app, s *site.Site) (m
 	return session, nil
 }
 
-func readSession(stdin io.Reader, file string, session *maintenance.Session) (err error) {
+func readMaintenanceSessionFile(stdin io.Reader, file string, session *maintenance.Session) (err error) {
 	var text []byte
 	if file == "-" {
 		text, err = io.ReadAll(stdin)

@@ -13,40 +13,40 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type moveCmd struct {
+type moveControllerCmd struct {
 	Node string `arg:"" help:"Node on which ncnctl runs from now on."`
 	Dir  string `placeholder:"PATH" help:"New directory on that node. Default: /var/lib/ncnctl/CLUSTER."`
 }
 
 // Help says what is moved.
-func (*moveCmd) Help() string {
+func (*moveControllerCmd) Help() string {
 	return "The journal with its jobs, the known hosts, local backups, credentials and keys are copied and verified. " +
 		"The copy on this node then refuses to run. The other node needs ncnctl.\n\n" + formatExamples("move ncn-m002")
 }
 
 // Run moves the controller, and prints how to go on with the open jobs.
-func (c *moveCmd) Run(ctx context.Context, a *app, s *site.Site) error {
+func (c *moveControllerCmd) Run(ctx context.Context, a *app, s *site.Site) error {
 	dir := cmp.Or(c.Dir, path.Join("/var/lib/ncnctl", s.File.Cluster))
-	if err := s.Move(ctx, c.Node, dir); errors.Is(err, lifecycle.Unknown) {
-		return withAdvice("", err, a.formatOriginalCommand())
+	if err := s.MoveStateToNode(ctx, c.Node, dir); errors.Is(err, lifecycle.Unknown) {
+		return errorWithAdvice("", err, a.formatOriginalCommand())
 	} else if err != nil {
 		return err
 	}
-	err := a.printResult(map[string]string{"node": c.Node, "dir": dir}, func() {
-		printLine(a.stdout, "moved to %s:%s", c.Node, dir)
+	err := a.printInOutputFormat(map[string]string{"node": c.Node, "dir": dir}, func() {
+		printSanitizedLine(a.stdout, "moved to %s:%s", c.Node, dir)
 	})
 	open, _ := s.Jobs().List(ctx, job.Filter{Open: true}) // advice is optional
 	for _, j := range open {
-		a.printStatus("next: %s", remoteCommand(c.Node, dir, "continue", j.ID))
+		a.printToStderr("next: %s", formatSSHNcnctlCommand(c.Node, dir, "continue", j.ID))
 	}
 	if len(open) == 0 {
-		a.printStatus("next: %s", remoteCommand(c.Node, dir, "jobs"))
+		a.printToStderr("next: %s", formatSSHNcnctlCommand(c.Node, dir, "jobs"))
 	}
 	return err
 }
 
-// remoteCommand returns a command line of this program for a site that was moved.
-func remoteCommand(node, dir string, args ...string) string {
+// formatSSHNcnctlCommand returns a command line of this program for a site that was moved.
+func formatSSHNcnctlCommand(node, dir string, args ...string) string {
 	list := []string{"ssh", "-t", node, "ncnctl", "--site"}
 	for _, w := range append([]string{path.Join(dir, site.MovedSiteFile)}, args...) {
 		list = append(list, shellJoin([]string{w})) // the remote shell splits the words again
@@ -54,11 +54,11 @@ func remoteCommand(node, dir string, args ...string) string {
 	return shellJoin(list)
 }
 
-// moveCommand returns the command that hands a job over to a node which the job will leave alone,
+// suggestHandoverCommand returns the command that hands a job over to a node which the job will leave alone,
 // to a master if possible. A journal in etcd needs no move.
-func (a *app) moveCommand(ctx context.Context, s job.Status) string {
+func (a *app) suggestHandoverCommand(ctx context.Context, s job.Status) string {
 	if a.site.File.JournalEtcd != nil {
-		return a.formatCommand("continue", s.ID) + "   # on another node"
+		return a.formatNcnctlCommand("continue", s.ID) + "   # on another node"
 	}
 	nodes, _ := a.site.NCN.Inventory.Nodes(ctx) // advice is optional
 	nodes = slices.DeleteFunc(slices.Clone(nodes), func(n lifecycle.Node) bool {
@@ -66,8 +66,8 @@ func (a *app) moveCommand(ctx context.Context, s job.Status) string {
 		return slices.ContainsFunc(s.Hosts, isLeft) || a.site.NCN.CheckNotLocal(ncn.OpRebuild, n.Name) != nil
 	})
 	if len(nodes) == 0 {
-		return a.formatCommand("move", "NODE")
+		return a.formatNcnctlCommand("move", "NODE")
 	}
 	master := slices.IndexFunc(nodes, func(n lifecycle.Node) bool { return n.Role == lifecycle.Master })
-	return a.formatCommand("move", nodes[max(0, master)].Name)
+	return a.formatNcnctlCommand("move", nodes[max(0, master)].Name)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type nodesCmd struct {
+type listNodesCmd struct {
 	Hosts []string `arg:"" optional:"" name:"host" sep:"none" help:"Nodes, or ranges. Default: all."`
 	Role  string   `enum:",master,worker,storage" default:"" placeholder:"ROLE" help:"master, worker or storage."`
 }
@@ -24,7 +24,7 @@ type nodeView struct {
 }
 
 // Run lists the nodes. A source that does not answer leaves its column empty, and is named.
-func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (c *listNodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	hosts, err := lifecycle.ExpandHosts(c.Hosts...)
 	if err != nil {
 		return err
@@ -35,7 +35,7 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 	}
 	open, err := jobs.List(ctx, job.Filter{Open: true})
 	if err != nil {
-		printLine(a.stderr, "some jobs are not known: %s", formatCause(err, ""))
+		printSanitizedLine(a.stderr, "some jobs are not known: %s", formatCause(err, ""))
 	}
 	jobOf := map[string]string{}
 	for _, j := range open {
@@ -53,14 +53,14 @@ func (c *nodesCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Serv
 		}
 		views = append(views, nodeView{n, jobOf[n.Node]})
 		rows = append(rows, []string{
-			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, n.Kubernetes, jobOf[n.Node], describeProblems(n),
+			n.Node, string(n.Role), n.XName, string(n.Power), n.RunningImage, n.Kubernetes, jobOf[n.Node], describeNodeProblems(n),
 		})
 	}
-	return a.printResult(map[string]any{"cluster": s.File.Cluster, "nodes": views}, func() { a.printTable(rows) })
+	return a.printInOutputFormat(map[string]any{"cluster": s.File.Cluster, "nodes": views}, func() { a.printTable(rows) })
 }
 
-// describeProblems returns what is unusual about a node. "show HOST" has the details.
-func describeProblems(n ncn.NodeState) string {
+// describeNodeProblems returns what is unusual about a node. "show HOST" has the details.
+func describeNodeProblems(n ncn.NodeState) string {
 	var notes []string
 	if n.NextImage != "" && n.NextImage != n.RunningImage {
 		notes = append(notes, "boots "+n.NextImage+" next")
@@ -75,17 +75,17 @@ func describeProblems(n ncn.NodeState) string {
 }
 
 func (a *app) printNode(n ncn.NodeState) {
-	printLine(a.stdout, "Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
-	printField(a.stdout, "Power", string(n.Power))
-	printField(a.stdout, "Runs", n.RunningImage)
-	printField(a.stdout, "Boots next", n.NextImage)
-	printField(a.stdout, "Kubernetes", n.Kubernetes)
-	printField(a.stdout, "Cordoned by", n.CordonedBy)
+	printSanitizedLine(a.stdout, "Node %s (%s)", n.Node, joinNonEmpty(", ", string(n.Role), n.XName))
+	printFieldIfSet(a.stdout, "Power", string(n.Power))
+	printFieldIfSet(a.stdout, "Runs", n.RunningImage)
+	printFieldIfSet(a.stdout, "Boots next", n.NextImage)
+	printFieldIfSet(a.stdout, "Kubernetes", n.Kubernetes)
+	printFieldIfSet(a.stdout, "Cordoned by", n.CordonedBy)
 	for _, p := range n.Problems {
-		printField(a.stdout, "Problem", p.Description)
+		printFieldIfSet(a.stdout, "Problem", p.Description)
 	}
 	for _, source := range slices.Sorted(maps.Keys(n.Errors)) {
-		printLine(a.stdout, "No answer: %s: %s", source, n.Errors[source])
+		printSanitizedLine(a.stdout, "No answer: %s: %s", source, n.Errors[source])
 	}
 	fmt.Fprintln(a.stdout)
 }

@@ -31,7 +31,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 	if spec.Role = ncn.Role(c.Role); c.Role == "" && spec.Op.Erases() {
 		spec.Role = ncn.AnyRole // the user sees each node's role before confirming
 	}
-	return a.submitJob(ctx, c.jobFlags, spec, func() (jobReview, error) {
+	return a.confirmSubmitAndRun(ctx, c.jobFlags, spec, func() (jobReview, error) {
 		if !spec.Op.Disrupts() && !c.DryRun {
 			return jobReview{spec: spec}, nil
 		}
@@ -43,7 +43,7 @@ func (c *nodeJob) submitSpec(ctx context.Context, a *app, spec ncn.Spec) error {
 		r := jobReview{spec: spec, forecast: forecast, describe: func(w io.Writer) {
 			printForecast(w, spec, forecast)
 			if c.DryRun {
-				printStuckPods(ctx, w, s.NCN, spec, forecast)
+				warnOfUnevictablePods(ctx, w, s.NCN, spec, forecast)
 			}
 		}}
 		for _, n := range forecast.Nodes {
@@ -173,7 +173,7 @@ func (c *powerCmd) Run(ctx context.Context, a *app) error {
 	return c.submitSpec(ctx, a, ncn.Spec{Op: powerOps[c.Action], Force: c.Force})
 }
 
-type stepCmd struct {
+type runSingleStepCmd struct {
 	Name string `arg:"" enum:"${steps}" help:"Name of the step."`
 	nodeJob
 	Path      []string          `help:"backup, wipe: further path to back up, relative to /. May be repeated."`
@@ -188,9 +188,9 @@ type stepCmd struct {
 }
 
 // Help lists the steps.
-func (*stepCmd) Help() string {
+func (*runSingleStepCmd) Help() string {
 	var rows [][]string
-	for _, name := range stepNames() {
+	for _, name := range stepSubcommandNames() {
 		rows = append(rows, []string{"    " + name, ncn.Op(name).Summary()})
 	}
 	var list strings.Builder
@@ -202,9 +202,9 @@ func (*stepCmd) Help() string {
 }
 
 // Run runs the step. The library refuses a flag that the step does not use.
-func (c *stepCmd) Run(ctx context.Context, a *app) error {
+func (c *runSingleStepCmd) Run(ctx context.Context, a *app) error {
 	spec := ncn.Spec{
-		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value, GlobalData: parseValues(c.Global),
+		Op: ncn.Op(c.Name), Paths: c.Path, Backup: c.From, Image: c.Image.value, GlobalData: parseJSONOrTextValues(c.Global),
 		Configuration: c.Configuration,
 	}
 	if len(c.Suite) > 0 || c.TimeLimit != 0 || c.Once {
@@ -213,8 +213,8 @@ func (c *stepCmd) Run(ctx context.Context, a *app) error {
 	return c.submitSpec(ctx, a, spec)
 }
 
-// opCommand returns the words of the command that runs an operation.
-func opCommand(op ncn.Op) []string {
+// subcommandForOp returns the words of the command that runs an operation.
+func subcommandForOp(op ncn.Op) []string {
 	for action, powerOp := range powerOps {
 		if op == powerOp {
 			return []string{"power", action}
@@ -229,10 +229,10 @@ func opCommand(op ncn.Op) []string {
 	return []string{"step", string(op)}
 }
 
-// stepNames returns the operations that have no command of their own.
-func stepNames() (names []string) {
+// stepSubcommandNames returns the operations that have no command of their own.
+func stepSubcommandNames() (names []string) {
 	for _, op := range ncn.Ops() {
-		if opCommand(op)[0] == "step" {
+		if subcommandForOp(op)[0] == "step" {
 			names = append(names, string(op))
 		}
 	}

@@ -21,8 +21,8 @@ var (
 	missingTransports = regexp.MustCompile(`Site\.\w+( and Site\.\w+)* is nil; set it`)
 )
 
-// translateAdvice replaces the names of the library's options with flags and keys of the site file.
-func translateAdvice(s string) string {
+// replaceOptionNamesWithFlags replaces the names of the library's options with flags and keys of the site file.
+func replaceOptionNamesWithFlags(s string) string {
 	s = strings.ReplaceAll(s, "(allowErase)", "(reboot --erase)")
 	s = strings.ReplaceAll(s, "give the HTTP client the site's CA", "set ca in the site file")
 	s = strings.ReplaceAll(s, "power.Allow", "the site file's bmcs.locks.allow")
@@ -36,9 +36,9 @@ func translateAdvice(s string) string {
 	})
 }
 
-// sanitizeLine prepares a text of the library for one line of output. The text may come from a node or a
+// translateAndSanitizeLine prepares a text of the library for one line of output. The text may come from a node or a
 // service, so sanitizeLine replaces all characters that could control a terminal.
-func sanitizeLine(s string) string {
+func translateAndSanitizeLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {
 		case r == '\n' || r == '\t':
@@ -47,7 +47,7 @@ func sanitizeLine(s string) string {
 			return '\uFFFD'
 		}
 		return r
-	}, translateAdvice(s))
+	}, replaceOptionNamesWithFlags(s))
 }
 
 // writeTable prints rows with aligned columns. The first row is the head.
@@ -58,7 +58,7 @@ func writeTable(w io.Writer, rows [][]string, paint func(row, col int, cell stri
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			row[i] = sanitizeLine(cell)
+			row[i] = translateAndSanitizeLine(cell)
 			widths[i] = max(widths[i], utf8.RuneCountInString(row[i]))
 		}
 	}
@@ -95,8 +95,8 @@ func (a *app) colorizeState(row, _ int, cell string) string {
 	return "\x1b[" + code + "m" + cell + "\x1b[0m"
 }
 
-// printResult writes a command's result: data as JSON or YAML, or else the text for people.
-func (a *app) printResult(data any, text func()) error {
+// printInOutputFormat writes a command's result: data as JSON or YAML, or else the text for people.
+func (a *app) printInOutputFormat(data any, text func()) error {
 	switch a.Output {
 	case "yaml":
 		out, err := yaml.Marshal(data)
@@ -124,15 +124,15 @@ func (a *app) printTable(rows [][]string) {
 	writeTable(a.stdout, rows, a.colorizeState)
 }
 
-// printLine writes one cleaned line.
-func printLine(w io.Writer, format string, args ...any) {
-	fmt.Fprintln(w, sanitizeLine(fmt.Sprintf(format, args...)))
+// printSanitizedLine writes one cleaned line.
+func printSanitizedLine(w io.Writer, format string, args ...any) {
+	fmt.Fprintln(w, translateAndSanitizeLine(fmt.Sprintf(format, args...)))
 }
 
-// printField writes "name: value", unless the value is empty.
-func printField(w io.Writer, name, value string) {
+// printFieldIfSet writes "name: value", unless the value is empty.
+func printFieldIfSet(w io.Writer, name, value string) {
 	if value != "" {
-		printLine(w, "%s: %s", name, value)
+		printSanitizedLine(w, "%s: %s", name, value)
 	}
 }
 
@@ -146,8 +146,8 @@ func firstLine(s string) string {
 	return line
 }
 
-// abbreviateNames returns the first names, and the number of the others.
-func abbreviateNames(names []string) string {
+// joinFirstNames returns the first names, and the number of the others.
+func joinFirstNames(names []string) string {
 	const most = 4
 	if len(names) <= most {
 		return strings.Join(names, ", ")

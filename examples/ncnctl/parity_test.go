@@ -226,7 +226,7 @@ func requestOverHTTP(t *testing.T, l *lab.Lab, s *site.Site, c scenario) outcome
 			URL string
 		}
 	}
-	text, err := os.ReadFile(l.ServerFile())
+	text, err := os.ReadFile(l.ServerConfigPath())
 	require.NoError(t, err)
 	require.NoError(t, yaml.Unmarshal(text, &config))
 	server := api.New(api.Config{Site: s.NCN, Jobs: s.Jobs(), Authorize: bearer.New(config.Tokens.Config).Authorize})

@@ -46,7 +46,7 @@ func (w *windowFlag) UnmarshalText(text []byte) error {
 	var got rollout.Window
 	if len(fields) > 1 && !strings.Contains(fields[0], ":") {
 		var ok bool
-		if got.Days, ok = parseDays(fields[0]); !ok {
+		if got.Days, ok = parseWeekdays(fields[0]); !ok {
 			return fail
 		}
 		fields = fields[1:]
@@ -65,8 +65,8 @@ func (w *windowFlag) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// parseDays reads "Mon-Fri,Sun".
-func parseDays(text string) ([]time.Weekday, bool) {
+// parseWeekdays reads "Mon-Fri,Sun".
+func parseWeekdays(text string) ([]time.Weekday, bool) {
 	var list []time.Weekday
 	for part := range strings.SplitSeq(text, ",") {
 		first, last, isRange := strings.Cut(part, "-")

@@ -16,7 +16,7 @@ func TestPowerOffKeepsCeph(t *testing.T) {
 	code, _, said = runOn(l, "power", "off", "ncn-s002", "--confirm", "ncn-s002")
 	require.Equal(t, exitRefused, code, said)
 	require.Contains(t, said, "Ceph cannot do without")
-	require.True(t, l.Cluster().Machine("ncn-s002").Up())
+	require.True(t, l.Cluster().Machine("ncn-s002").IsUp())
 
 	_, out, _ := runOn(l, "doctor")
 	require.Regexp(t, `ncn-s002 +no +yes +yes +no`, out, "may go down, can return, prerequisites, is back")

@@ -48,8 +48,8 @@ type progressBar struct {
 	printedAt time.Time
 }
 
-// startProgress makes Ctrl-C wait for a safe point until close is called.
-func (a *app) startProgress(ctx context.Context, jobs *job.Service) *progressDisplay {
+// startProgressDisplay makes Ctrl-C wait for a safe point until close is called.
+func (a *app) startProgressDisplay(ctx context.Context, jobs *job.Service) *progressDisplay {
 	p := &progressDisplay{app: a, quit: make(chan struct{})}
 	p.countEnded = func(id string) (n int) {
 		status, _ := jobs.Get(ctx, id) // after an error, the count begins at 0
@@ -69,7 +69,7 @@ func (a *app) startProgress(ctx context.Context, jobs *job.Service) *progressDis
 func (p *progressDisplay) close() {
 	close(p.quit)
 	p.wg.Wait()
-	p.app.stderr.keepLiveLines()
+	p.app.stderr.makeLiveLinesPermanent()
 	p.app.driving.Store(false)
 }
 
@@ -77,25 +77,25 @@ func (p *progressDisplay) close() {
 func (p *progressDisplay) handleEvent(e lifecycle.Event) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	b := p.findBar(e)
+	b := p.findOrAddBar(e)
 	line := b.applyEvent(e)
 	if !b.isJob && e.Outcome == lifecycle.OutcomeFailed && b.failedStep == "" {
 		b.failedStep = e.Step
-		p.app.printStatus("%s %s", e.Time.Format(time.TimeOnly), sanitizeLine(b.name+" "+line)) // in every mode
+		p.app.printToStderr("%s %s", e.Time.Format(time.TimeOnly), translateAndSanitizeLine(b.name+" "+line)) // in every mode
 	} else {
 		p.printEvent(b, line, e.Time)
 	}
 	if e.Type == lifecycle.EventEnd { // the screen has no room for all hosts: the bar moves above the others
 		p.bars = slices.DeleteFunc(p.bars, func(other *progressBar) bool { return other == b })
 		if p.app.isInteractive && !p.app.Quiet {
-			p.app.printStatus("%s", sanitizeLine(b.formatLine(e.Time)))
+			p.app.printToStderr("%s", translateAndSanitizeLine(b.formatLine(e.Time)))
 		}
 	}
 	p.drawBars()
 }
 
-// findBar returns the bar of the event's run, and adds one for a new run.
-func (p *progressDisplay) findBar(e lifecycle.Event) *progressBar {
+// findOrAddBar returns the bar of the event's run, and adds one for a new run.
+func (p *progressDisplay) findOrAddBar(e lifecycle.Event) *progressBar {
 	at := slices.IndexFunc(p.bars, func(b *progressBar) bool { return b.run == e.Run })
 	if at < 0 {
 		at = len(p.bars)
@@ -112,7 +112,7 @@ func (p *progressDisplay) findBar(e lifecycle.Event) *progressBar {
 func (p *progressDisplay) printEvent(b *progressBar, line string, at time.Time) {
 	isLongWait := line == b.wait && at.Sub(b.stepStart) >= waitRepeat
 	if line != "" && (p.app.Quiet && isLongWait || !p.app.Quiet && !p.app.isInteractive) {
-		p.app.printStatus("%s %s", at.Format(time.TimeOnly), sanitizeLine(b.name+" "+line))
+		p.app.printToStderr("%s %s", at.Format(time.TimeOnly), translateAndSanitizeLine(b.name+" "+line))
 	}
 }
 
@@ -141,7 +141,7 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 		return step + ": " + e.Summary
 	case e.Type == lifecycle.EventWait:
 		b.text, b.wait = e.Step+": waits for "+e.Detail, step+": waits for "+e.Detail
-		return b.repeatWait(e.Time)
+		return b.waitLineIfDue(e.Time)
 	default:
 		outcome := string(e.Outcome)
 		if e.Outcome == lifecycle.OutcomeFound {
@@ -157,8 +157,8 @@ func (b *progressBar) applyEvent(e lifecycle.Event) string {
 	return b.text
 }
 
-// repeatWait returns the line about what the step waits for, unless it was printed just now.
-func (b *progressBar) repeatWait(now time.Time) string {
+// waitLineIfDue returns the line about what the step waits for, unless it was printed just now.
+func (b *progressBar) waitLineIfDue(now time.Time) string {
 	gap := waitMinGap
 	if b.wait == b.lastWait {
 		gap = waitRepeat
@@ -181,7 +181,7 @@ func (p *progressDisplay) refreshPeriodically() {
 		case now := <-ticker.C:
 			p.mu.Lock()
 			for _, b := range p.bars {
-				p.printEvent(b, b.repeatWait(now), now)
+				p.printEvent(b, b.waitLineIfDue(now), now)
 			}
 			p.drawBars()
 			p.mu.Unlock()

@@ -17,7 +17,7 @@ func TestProgressBars(t *testing.T) {
 	var out syncBuffer
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 	a.isInteractive = true
-	p := a.startProgress(t.Context(), nil)
+	p := a.startProgressDisplay(t.Context(), nil)
 	p.countEnded = func(string) int { return 1 }
 	require.True(t, a.driving.Load(), "Ctrl-C waits for a safe point")
 	ofJob := func(e lifecycle.Event) {
@@ -34,13 +34,13 @@ func TestProgressBars(t *testing.T) {
 	ofHost("ncn-w003", lifecycle.Event{
 		Type: lifecycle.EventWait, Index: 7, Step: "power-off", Detail: "the BMC\x1b[2J" + strings.Repeat(" is busy", 20),
 	})
-	a.printStatus("a word")
+	a.printToStderr("a word")
 	ofHost("ncn-w002", lifecycle.Event{Type: lifecycle.EventEnd, State: lifecycle.StateDone})
 	ofJob(lifecycle.Event{Type: lifecycle.EventResult, Step: "ncn-w002", Index: 2, Outcome: lifecycle.OutcomeDone})
 	ofJob(lifecycle.Event{Type: lifecycle.EventWait, Detail: "no new start: paused"})
 	p.close()
 	require.False(t, a.driving.Load())
-	a.printStatus("the end")
+	a.printToStderr("the end")
 
 	text := out.String()
 	require.Contains(t, text, "\x1b[3F\x1b[Ja word\n", "the three bars are erased first")
@@ -59,8 +59,8 @@ func TestWatchPrintsOnlyChanges(t *testing.T) {
 	a := newApp(globalFlags{}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 	shown := map[string]string{}
 	first, second := job.HostStatus{Name: "ncn-w001", State: job.HostWaiting}, job.HostStatus{Name: "ncn-w002", State: job.HostWaiting}
-	a.printChanges(shown, job.Status{Hosts: []job.HostStatus{first}})
-	a.printChanges(shown, job.Status{Hosts: []job.HostStatus{second, first}})
+	a.printJobStatusChanges(shown, job.Status{Hosts: []job.HostStatus{first}})
+	a.printJobStatusChanges(shown, job.Status{Hosts: []job.HostStatus{second, first}})
 	require.Regexp(t, `^\S+ ncn-w001 waiting\n\S+ ncn-w002 waiting\n$`, out.String())
 }
 
@@ -80,7 +80,7 @@ func TestWaitMessagesAreRateLimited(t *testing.T) {
 		now := began.Add(c.after)
 		var line string
 		if c.why == "" { // the clock
-			line = b.repeatWait(now)
+			line = b.waitLineIfDue(now)
 		} else {
 			line = b.applyEvent(lifecycle.Event{Type: lifecycle.EventWait, Time: now, Step: "nexus-images", Detail: c.why})
 		}
@@ -91,14 +91,14 @@ func TestWaitMessagesAreRateLimited(t *testing.T) {
 	}
 	require.Equal(t, 4, told)
 	b.applyEvent(lifecycle.Event{Type: lifecycle.EventResult, Time: began, Step: "nexus-images"})
-	require.Empty(t, b.repeatWait(began.Add(time.Hour)), "it waits no more")
+	require.Empty(t, b.waitLineIfDue(began.Add(time.Hour)), "it waits no more")
 }
 
 // With --quiet, a step that waits for longer than 30 s is told all the same.
 func TestQuietReportsLongWaits(t *testing.T) {
 	var out syncBuffer
 	a := newApp(globalFlags{Quiet: true}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
-	p := a.startProgress(t.Context(), nil)
+	p := a.startProgressDisplay(t.Context(), nil)
 	began := time.Now()
 	for _, e := range []lifecycle.Event{
 		{Type: lifecycle.EventPlan, Summary: "ncn.validate"},
@@ -131,7 +131,7 @@ func TestFailureIsShownWhileTheHostCleansUp(t *testing.T) {
 		var out syncBuffer
 		a := newApp(globalFlags{Quiet: quiet}, nil, strings.NewReader(""), &bytes.Buffer{}, &out, noEnv)
 		a.isInteractive = true
-		p := a.startProgress(t.Context(), nil)
+		p := a.startProgressDisplay(t.Context(), nil)
 		p.handleEvent(lifecycle.Event{Type: lifecycle.EventResult, Step: "flash", Outcome: lifecycle.OutcomeFailed, Detail: "no power"})
 		p.handleEvent(lifecycle.Event{Type: lifecycle.EventStep, Step: "tidy"})
 		p.close()
@@ -139,5 +139,5 @@ func TestFailureIsShownWhileTheHostCleansUp(t *testing.T) {
 		require.Equal(t, !quiet, strings.Contains(out.String(), "flash FAILED; tidy"))
 	}
 	h := job.HostStatus{State: job.HostRunning, FailedStep: "flash", Message: "flash: no power", Steps: []lifecycle.StepStatus{{}}}
-	require.Contains(t, describeHost(h), h.Message)
+	require.Contains(t, describeHostProgress(h), h.Message)
 }

@@ -44,12 +44,12 @@ func (c *rollbackCmd) Run(ctx context.Context, a *app) error {
 	return c.submitRollingSpec(ctx, a, spec)
 }
 
-// listOverrideCommands returns the commands that answer a refusal which needs a person's decision.
+// suggestRefusalOverrides returns the commands that answer a refusal which needs a person's decision.
 // command adds flags to the refused command.
-func (a *app) listOverrideCommands(err error, command func(flags ...string) string) (next []string) {
+func (a *app) suggestRefusalOverrides(err error, command func(flags ...string) string) (next []string) {
 	if silent, ok := errors.AsType[*ncn.UnreachableError](err); ok {
 		if silent.Alive {
-			next = append(next, a.formatCommand("doctor"))
+			next = append(next, a.formatNcnctlCommand("doctor"))
 		}
 		return append(next, command("--unreachable")+"   # loses all changes since its last backup")
 	}
@@ -63,9 +63,9 @@ func (a *app) listOverrideCommands(err error, command func(flags ...string) stri
 	return next
 }
 
-// listRecoveryCommands returns the commands for a node whose rebuild has failed or was refused, besides
+// suggestFailedRebuildCommands returns the commands for a node whose rebuild has failed or was refused, besides
 // continuing the job. The node is planned again, because the journal has a refusal only as text.
-func (a *app) listRecoveryCommands(ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState) []string {
+func (a *app) suggestFailedRebuildCommands(ctx context.Context, spec ncn.Spec, host job.HostStatus, n ncn.NodeState) []string {
 	spec.Image, spec.Configuration = spec.ImageFor(n.Role), spec.ConfigurationFor(n.Role)
 	own := ncn.Spec{Op: ncn.OpRebuild, Hosts: []string{n.Node}, Role: ncn.AnyRole, Image: spec.Image}
 	args := []string{"rebuild", n.Node}
@@ -95,12 +95,12 @@ func (a *app) listRecoveryCommands(ctx context.Context, spec ncn.Spec, host job.
 		if args = []string{"rollback", n.Node}; n.RunningImage == "" {
 			args = append(args, "--unreachable")
 		}
-		return []string{a.formatCommand(args...) + "   # or return to the earlier image"}
+		return []string{a.formatNcnctlCommand(args...) + "   # or return to the earlier image"}
 	}
 	forecast, err := a.site.NCN.Preflight(ctx, own)
 	if err != nil {
 		return nil
 	}
-	command := func(flags ...string) string { return a.formatCommand(slices.Concat(args, flags)...) }
-	return a.listOverrideCommands(forecast.Nodes[0].Err, command)
+	command := func(flags ...string) string { return a.formatNcnctlCommand(slices.Concat(args, flags)...) }
+	return a.suggestRefusalOverrides(forecast.Nodes[0].Err, command)
 }

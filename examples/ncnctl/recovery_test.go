@@ -124,7 +124,7 @@ func TestAdviceBringsTheNodeBack(t *testing.T) {
 					code, next := o.runCommand(command)
 					o.OnCall(nil, nil)
 					time.Sleep(time.Hour)
-					if text, _ := o.Machine(c.host).ReadFile(keptFileOf(c.host)); o.Machine(c.host).Up() && string(text) == want {
+					if text, _ := o.Machine(c.host).ReadFile(keptFileOf(c.host)); o.Machine(c.host).IsUp() && string(text) == want {
 						want = "since"
 						o.writeKeptFile(c.host, want)
 					}

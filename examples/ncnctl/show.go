@@ -17,18 +17,18 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-type showCmd struct {
+type showJobOrHostCmd struct {
 	jobArg
 	Watch bool `short:"w" help:"Follow the job until it ends, and end with its exit code."`
 }
 
 // Help shows examples.
-func (*showCmd) Help() string {
+func (*showJobOrHostCmd) Help() string {
 	return "For a host, the node's present state is shown too.\n\n" + formatExamples("show ncn-w001", "show ID --watch")
 }
 
 // Run shows a job, or a host with its job.
-func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
+func (c *showJobOrHostCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Service) error {
 	id, host, err := c.locateJob(ctx, a, jobs)
 	if err == nil && c.Watch {
 		return a.watchJob(ctx, jobs, id)
@@ -55,12 +55,12 @@ func (c *showCmd) Run(ctx context.Context, a *app, s *site.Site, jobs *job.Servi
 		if err != nil {
 			return err
 		}
-		view.Status, view.Next = &status, a.listNextCommands(ctx, status)
+		view.Status, view.Next = &status, a.suggestCommandsForJob(ctx, status)
 	}
 	if view.Node != nil && (id == "" || view.State != lifecycle.StateOpen) { // an open job repairs its node itself
-		view.Next = append(view.Next, a.listRepairCommands(*view.Node)...)
+		view.Next = append(view.Next, a.suggestNodeRepairCommands(*view.Node)...)
 	}
-	return a.printResult(view, func() {
+	return a.printInOutputFormat(view, func() {
 		if view.Node != nil {
 			a.printNode(*view.Node)
 		}
@@ -84,15 +84,15 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) error 
 		switch {
 		case ctx.Err() != nil: // the status may be incomplete
 			err = lifecycle.KindOf(ctx.Err()).Errorf("only the watch was stopped, not job %s", id)
-			return withAdvice("", err, a.formatCommand("show", id, "--watch"))
+			return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch"))
 		case err != nil:
-			return withAdvice("", err, a.formatCommand("show", id, "--watch"))
+			return errorWithAdvice("", err, a.formatNcnctlCommand("show", id, "--watch"))
 		}
-		a.printChanges(shown, status)
+		a.printJobStatusChanges(shown, status)
 		if status.State != lifecycle.StateOpen {
 			return a.reportJobResult(ctx, jobs, id, nil)
 		}
-		if status.NeedsHandover && countState(status, job.HostRunning) == 0 {
+		if status.NeedsHandover && countHostsInState(status, job.HostRunning) == 0 {
 			return a.reportJobResult(ctx, jobs, id, lifecycle.Precondition.Errorf("%s", status.WaitReason))
 		}
 		select {
@@ -102,35 +102,35 @@ func (a *app) watchJob(ctx context.Context, jobs *job.Service, id string) error 
 	}
 }
 
-// printChanges prints the lines of a status that differ from those shown before, and records them.
-func (a *app) printChanges(shown map[string]string, status job.Status) {
+// printJobStatusChanges prints the lines of a status that differ from those shown before, and records them.
+func (a *app) printJobStatusChanges(shown map[string]string, status job.Status) {
 	update := func(name, text string) {
 		if text != shown[name] && text != "" && !a.Quiet {
-			printLine(a.stderr, "%s %s %s", time.Now().Format(time.TimeOnly), name, text)
+			printSanitizedLine(a.stderr, "%s %s %s", time.Now().Format(time.TimeOnly), name, text)
 		}
 		shown[name] = text
 	}
 	for _, h := range status.Hosts {
-		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", string(h.State), countSteps(h)), describeHost(h)))
+		update(h.Name, joinNonEmpty(": ", joinNonEmpty(" ", string(h.State), formatStepProgress(h)), describeHostProgress(h)))
 	}
 	update("no new host starts:", status.WaitReason)
 }
 
 // printJob prints a job with one row for each host.
 func (a *app) printJob(s job.Status) {
-	printLine(a.stdout, "Job %s: %s, %s; %s", s.ID, kindName(s), stateName(s), countHosts(s))
-	printLine(a.stdout, "Began %s for %s, last record %s",
+	printSanitizedLine(a.stdout, "Job %s: %s, %s; %s", s.ID, jobOperationOrKind(s), jobStateOrPaused(s), formatHostStateCounts(s))
+	printSanitizedLine(a.stdout, "Began %s for %s, last record %s",
 		formatTime(s.Began), cmp.Or(s.Actor, "-"), formatTime(s.Updated))
-	printField(a.stdout, "Last driver", s.Driver)
-	printField(a.stdout, "Paused", s.Paused)
-	printField(a.stdout, "Canceled", s.Canceled)
-	if countState(s, job.HostWaiting) > 0 {
-		printField(a.stdout, "Halted", s.Halted)
+	printFieldIfSet(a.stdout, "Last driver", s.Driver)
+	printFieldIfSet(a.stdout, "Paused", s.Paused)
+	printFieldIfSet(a.stdout, "Canceled", s.Canceled)
+	if countHostsInState(s, job.HostWaiting) > 0 {
+		printFieldIfSet(a.stdout, "Halted", s.Halted)
 	}
-	printField(a.stdout, "No new host starts", s.WaitReason)
+	printFieldIfSet(a.stdout, "No new host starts", s.WaitReason)
 	isPost := func(host string) bool { return host == ncn.PostStorage || host == ncn.PostKubernetes }
-	if kindName(s) == string(ncn.OpUpgrade) && !slices.ContainsFunc(hostNames(s), isPost) {
-		printField(a.stdout, "Post-upgrade", "not part of this job, because other nodes run another image")
+	if jobOperationOrKind(s) == string(ncn.OpUpgrade) && !slices.ContainsFunc(jobHostNames(s), isPost) {
+		printFieldIfSet(a.stdout, "Post-upgrade", "not part of this job, because other nodes run another image")
 	}
 	fmt.Fprintln(a.stdout)
 	rows := [][]string{{"HOST", "STATE", "TRIES", "STEPS", "TIME", "WHAT"}}
@@ -140,7 +140,7 @@ func (a *app) printJob(s job.Status) {
 			elapsed = formatDuration(h.Ended.Sub(h.Started))
 		}
 		rows = append(rows, []string{
-			h.Name, string(h.State), strconv.Itoa(h.Attempts), countSteps(h), elapsed, describeHost(h),
+			h.Name, string(h.State), strconv.Itoa(h.Attempts), formatStepProgress(h), elapsed, describeHostProgress(h),
 		})
 	}
 	a.printTable(rows)
@@ -164,34 +164,34 @@ func (a *app) printSteps(s job.Status, host string) {
 		fmt.Fprintln(a.stdout)
 		a.printTable(rows)
 	}
-	for _, hint := range listHints(s) {
-		printField(a.stdout, "hint", hint)
+	for _, hint := range listFailedStepHints(s) {
+		printFieldIfSet(a.stdout, "hint", hint)
 	}
 }
 
-// kindName returns the operation of a job on nodes, and the kind of any other job.
-func kindName(s job.Status) string {
+// jobOperationOrKind returns the operation of a job on nodes, and the kind of any other job.
+func jobOperationOrKind(s job.Status) string {
 	if spec, err := job.SpecOf[ncn.Spec](s); err == nil {
 		return string(spec.Op)
 	}
 	return strings.TrimPrefix(s.Kind, ncn.Spec{}.JobKind()+".") // a single run has the kind of its plan
 }
 
-func stateName(s job.Status) string {
+func jobStateOrPaused(s job.Status) string {
 	if s.State == lifecycle.StateOpen && s.Paused != "" {
 		return "paused"
 	}
 	return string(s.State)
 }
 
-func hostNames(s job.Status) (names []string) {
+func jobHostNames(s job.Status) (names []string) {
 	for _, h := range s.Hosts {
 		names = append(names, h.Name)
 	}
 	return names
 }
 
-func countState(s job.Status, state job.HostState) (n int) {
+func countHostsInState(s job.Status, state job.HostState) (n int) {
 	for _, h := range s.Hosts {
 		if h.State == state {
 			n++
@@ -200,36 +200,36 @@ func countState(s job.Status, state job.HostState) (n int) {
 	return n
 }
 
-// countHosts returns a text such as "2 done, 1 waiting".
-func countHosts(s job.Status) string {
+// formatHostStateCounts returns a text such as "2 done, 1 waiting".
+func formatHostStateCounts(s job.Status) string {
 	var states []job.HostState
 	var parts []string
 	for _, h := range s.Hosts {
 		if !slices.Contains(states, h.State) {
-			states, parts = append(states, h.State), append(parts, fmt.Sprint(countState(s, h.State), " ", h.State))
+			states, parts = append(states, h.State), append(parts, fmt.Sprint(countHostsInState(s, h.State), " ", h.State))
 		}
 	}
 	return strings.Join(parts, ", ")
 }
 
-// countSteps returns a text such as "7/32", or "" for a host without a run.
-func countSteps(h job.HostStatus) string {
+// formatStepProgress returns a text such as "7/32", or "" for a host without a run.
+func formatStepProgress(h job.HostStatus) string {
 	if len(h.Steps) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d/%d", len(h.Steps)-len(listUnfinished(h)), len(h.Steps))
+	return fmt.Sprintf("%d/%d", len(h.Steps)-len(listUnfinishedSteps(h)), len(h.Steps))
 }
 
-func listUnfinished(h job.HostStatus) []lifecycle.StepStatus {
+func listUnfinishedSteps(h job.HostStatus) []lifecycle.StepStatus {
 	return slices.DeleteFunc(slices.Clone(h.Steps), func(s lifecycle.StepStatus) bool {
 		return s.Outcome != "" && s.Outcome != lifecycle.OutcomeFailed
 	})
 }
 
-// describeHost returns the step at which a running host is, or else the host's message. A failure is
+// describeHostProgress returns the step at which a running host is, or else the host's message. A failure is
 // shown at once, while the final steps still run.
-func describeHost(h job.HostStatus) string {
-	switch left := listUnfinished(h); {
+func describeHostProgress(h job.HostStatus) string {
+	switch left := listUnfinishedSteps(h); {
 	case h.State == job.HostRunning && h.FailedStep != "":
 		return "FAILED, cleans up: " + firstLine(h.Message)
 	case h.State == job.HostRunning && len(left) > 0:

@@ -35,10 +35,10 @@ type jobReview struct {
 	maxConcurrent int
 }
 
-// submitJob is the way of every request: preview, confirm, submit, run. inspect is called once the
+// confirmSubmitAndRun is the way of every request: preview, confirm, submit, run. inspect is called once the
 // service has accepted the spec.
-func (a *app) submitJob(ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (jobReview, error)) error {
-	jobs, err := a.openJobs()
+func (a *app) confirmSubmitAndRun(ctx context.Context, flags jobFlags, spec job.Spec, inspect func() (jobReview, error)) error {
+	jobs, err := a.openJobService()
 	if err != nil {
 		return err
 	}
@@ -51,11 +51,11 @@ func (a *app) submitJob(ctx context.Context, flags jobFlags, spec job.Spec, insp
 	case err != nil:
 		return err
 	case flags.DryRun:
-		return a.dryRun(ctx, jobs, preview, r, flags.Duration)
+		return a.runAndPrintDryRun(ctx, jobs, preview, r, flags.Duration)
 	case r.refusal != nil:
 		return r.refusal
 	case len(r.hosts) > 0:
-		a.printReview(a.stderr, preview, r)
+		a.printJobPreview(a.stderr, preview, r)
 		if err := a.askConfirmation(ctx, flags.confirmFlag, r.hosts); err != nil {
 			return err
 		}
@@ -70,37 +70,37 @@ func (a *app) submitJob(ctx context.Context, flags jobFlags, spec job.Spec, insp
 		return err
 	}
 	if flags.Detach {
-		return a.printDetachedJob(id)
+		return a.printDetachedJobID(id)
 	}
-	err = a.runJob(ctx, jobs, id)
+	err = a.driveJobWithProgress(ctx, jobs, id)
 	if isDrivenElsewhere(err, id) { // a server was quicker
 		return a.watchJob(ctx, jobs, id)
 	}
 	return a.reportJobResult(ctx, jobs, id, err)
 }
 
-func (a *app) printReview(w io.Writer, preview *rollout.Rollout, r jobReview) {
-	printField(w, "Cluster", a.site.File.Cluster)
+func (a *app) printJobPreview(w io.Writer, preview *rollout.Rollout, r jobReview) {
+	printFieldIfSet(w, "Cluster", a.site.File.Cluster)
 	if r.describe(w); r.maxConcurrent > 0 {
 		return
 	}
 	if len(preview.Hosts) > 1 {
-		printLine(w, "%d nodes; order: %s", len(r.hosts), abbreviateNames(preview.Hosts))
+		printSanitizedLine(w, "%d nodes; order: %s", len(r.hosts), joinFirstNames(preview.Hosts))
 	}
 	if len(preview.Hosts) > 1 || len(preview.Policy.Windows) > 0 || !preview.Policy.NotBefore.IsZero() {
-		printField(w, "Policy", describePolicy(preview.Policy, len(preview.Hosts)))
+		printFieldIfSet(w, "Policy", describePolicy(preview.Policy, len(preview.Hosts)))
 	}
 }
 
-// printDetachedJob prints the ID of a job that is left to a server.
-func (a *app) printDetachedJob(id string) error {
-	a.printStatus("the job runs in ncnctl serve or in the server; to follow it: %s", a.formatCommand("show", id, "--watch"))
-	return a.printResult(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
+// printDetachedJobID prints the ID of a job that is left to a server.
+func (a *app) printDetachedJobID(id string) error {
+	a.printToStderr("the job runs in ncnctl serve or in the server; to follow it: %s", a.formatNcnctlCommand("show", id, "--watch"))
+	return a.printInOutputFormat(map[string]string{"id": id}, func() { fmt.Fprintln(a.stdout, id) })
 }
 
-// runJob runs a job in this process, with live progress, until the job ends or the user stops it.
-func (a *app) runJob(ctx context.Context, jobs *job.Service, id string) error {
-	p := a.startProgress(ctx, jobs)
+// driveJobWithProgress runs a job in this process, with live progress, until the job ends or the user stops it.
+func (a *app) driveJobWithProgress(ctx context.Context, jobs *job.Service, id string) error {
+	p := a.startProgressDisplay(ctx, jobs)
 	defer p.close()
 	return jobs.With(lifecycle.WithObserver(p.handleEvent)).Drive(ctx, id)
 }
@@ -118,10 +118,10 @@ func (a *app) reportJobResult(ctx context.Context, jobs *job.Service, id string,
 	if err != nil {
 		err = errors.Join(driveErr, err)
 		return &commandError{what: "job " + id, err: err, result: "the state is unknown", code: exitFailed,
-			next: []string{a.formatCommand("show", id)}}
+			next: []string{a.formatNcnctlCommand("show", id)}}
 	}
-	if err := a.printResult(status, func() { a.printJob(status) }); err != nil && driveErr == nil {
+	if err := a.printInOutputFormat(status, func() { a.printJob(status) }); err != nil && driveErr == nil {
 		return err
 	}
-	return a.jobFailure(ctx, status, driveErr)
+	return a.jobErrorWithAdvice(ctx, status, driveErr)
 }

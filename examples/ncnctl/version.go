@@ -36,7 +36,7 @@ func (*versionCmd) Run(a *app) error {
 			}
 		}
 	}
-	return a.printResult(v, func() {
-		printLine(a.stdout, "ncnctl %s, lifecycle %s, %s %s %s", v.Version, v.Lifecycle, v.Go, v.Platform, v.Revision)
+	return a.printInOutputFormat(v, func() {
+		printSanitizedLine(a.stdout, "ncnctl %s, lifecycle %s, %s %s %s", v.Version, v.Lifecycle, v.Go, v.Platform, v.Revision)
 	})
 }

@@ -22,14 +22,14 @@ func main() {
 		log.Fatal("usage: reboot SITE.yaml [NODE…]")
 	}
 	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	err := reboot(ctx, os.Args[1], os.Args[2:], stop)
+	err := runOrResumeRebootJob(ctx, os.Args[1], os.Args[2:], stop)
 	done()
 	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-func reboot(ctx context.Context, siteFile string, nodes []string, opts ...lifecycle.Option) error {
+func runOrResumeRebootJob(ctx context.Context, siteFile string, nodes []string, opts ...lifecycle.Option) error {
 	s, err := site.Load(siteFile)
 	if err != nil {
 		return err

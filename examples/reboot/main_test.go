@@ -20,10 +20,10 @@ func TestReboot(t *testing.T) {
 		workers = append(workers, name)
 		boots[name] = l.Cluster().Machine(name).BootID()
 	}
-	require.NoError(t, reboot(t.Context(), l.SiteFile(), workers))
+	require.NoError(t, runOrResumeRebootJob(t.Context(), l.SiteFile(), workers))
 	for name, boot := range boots {
 		require.NotEqual(t, boot, l.Cluster().Machine(name).BootID(), name)
 	}
 	require.Empty(t, l.Violations())
-	require.NoError(t, reboot(t.Context(), l.SiteFile(), nil), "nothing is left to be continued")
+	require.NoError(t, runOrResumeRebootJob(t.Context(), l.SiteFile(), nil), "nothing is left to be continued")
 }

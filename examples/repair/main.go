@@ -31,11 +31,11 @@ func main() {
 	if s.NCN.Power == nil {
 		log.Fatal("the site file names no BMCs")
 	}
-	h := handler(s.NCN.Inventory, s.NCN.Kube, s.NCN.Power)
+	h := newRepairHandler(s.NCN.Inventory, s.NCN.Kube, s.NCN.Power)
 	log.Fatal(http.ListenAndServe("127.0.0.1:8090", h))
 }
 
-func handler(nodes lifecycle.Inventory, api kube.API, bmcs power.Controller) http.Handler {
+func newRepairHandler(nodes lifecycle.Inventory, api kube.API, bmcs power.Controller) http.Handler {
 	mux := http.NewServeMux()
 	serve := func(method string, do func(ctx context.Context, node string, bmc power.BMC) error) {
 		mux.HandleFunc(method+" /repair/{node}", func(w http.ResponseWriter, r *http.Request) {
@@ -53,7 +53,7 @@ func handler(nodes lifecycle.Inventory, api kube.API, bmcs power.Controller) htt
 		if err := kube.Drain(ctx, api, node, kube.WithPolicy(kube.Policy{EmptyDir: true})); err != nil {
 			return err
 		}
-		return power.TurnOff(ctx, bmcs, bmc, power.WithSoftFirst(5*time.Minute))
+		return power.TurnOff(ctx, bmcs, bmc, power.WithSoftShutdownFirst(5*time.Minute))
 	})
 	serve(http.MethodDelete, func(ctx context.Context, node string, bmc power.BMC) error {
 		if err := power.TurnOn(ctx, bmcs, bmc); err != nil {

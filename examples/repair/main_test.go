@@ -14,7 +14,7 @@ import (
 func TestRepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 2})
-		h := handler(w, w.Kube(), w.Power())
+		h := newRepairHandler(w, w.Kube(), w.Power())
 		for _, c := range []struct {
 			method, node string
 			code         int
@@ -23,7 +23,7 @@ func TestRepair(t *testing.T) {
 			reply := httptest.NewRecorder()
 			h.ServeHTTP(reply, httptest.NewRequest(c.method, "/repair/"+c.node, nil))
 			require.Equal(t, c.code, reply.Code, reply.Body)
-			require.Equal(t, c.up, w.Machine("ncn-w001").Up())
+			require.Equal(t, c.up, w.Machine("ncn-w001").IsUp())
 			node, _ := w.Kubernetes().Node("ncn-w001")
 			require.Equal(t, !c.up, node.Unschedulable)
 			time.Sleep(time.Hour) // the technician works

@@ -23,12 +23,12 @@ func BenchmarkAgedJournal(b *testing.B) {
 			l, err := lab.Start(b.Context(), lab.Config{Dir: dir})
 			require.NoError(b, err)
 			defer l.Close()
-			require.NoError(b, scaletest.AgeSiteFile(b.Context(), l.SiteFile(), endedRuns))
-			text, err := os.ReadFile(l.ServerFile())
+			require.NoError(b, scaletest.PointSiteAtOldJournal(b.Context(), l.SiteFile(), endedRuns))
+			text, err := os.ReadFile(l.ServerConfigPath())
 			require.NoError(b, err)
 			config := strings.Replace(string(text), "127.0.0.1:8080", "127.0.0.1:0", 1)
-			require.NoError(b, os.WriteFile(l.ServerFile(), []byte(config), 0o600))
-			cmd, url, _ := startServer(b, l.ServerFile())
+			require.NoError(b, os.WriteFile(l.ServerConfigPath(), []byte(config), 0o600))
+			cmd, url, _ := startServer(b, l.ServerConfigPath())
 			defer func() { _ = cmd.Process.Kill(); _ = cmd.Wait() }()
 
 			c := client{b, strings.TrimSuffix(url, "/apis/nls/v1"), fetchToken(b, dir, config)}

@@ -98,14 +98,14 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 		Site: place.NCN, Jobs: jobs, Authorize: tokens.Authorize, TokenURL: c.Tokens.URL,
 		BasePath: c.BasePath, GlobalData: c.GlobalData, Docs: c.Docs, Log: logs,
 	})
-	if err := s.Check(ctx); errors.Is(err, lifecycle.Invalid) {
+	if err := s.CheckInventory(ctx); errors.Is(err, lifecycle.Invalid) {
 		return err
 	} else if err != nil {
 		logs.Warn("not ready", "error", err)
 	}
 	ctx, end := context.WithCancelCause(ctx)
-	web := listeners{ctx: ctx, end: end, log: logs}
-	defer web.close()
+	web := httpServerGroup{ctx: ctx, end: end, log: logs}
+	defer web.shutdownAndWait()
 	web.work.Go(func() {
 		select {
 		case <-lifecycle.NewConfig(stop).Stop:
@@ -114,7 +114,7 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 		}
 	})
 	api := &http.Server{
-		Addr: c.Listen, Handler: withMetrics(s.Handler(), figures), TLSConfig: tlsConfig,
+		Addr: c.Listen, Handler: withMetricsEndpoint(s.Handler(), figures), TLSConfig: tlsConfig,
 		ReadHeaderTimeout: 10 * time.Second, ReadTimeout: time.Minute, IdleTimeout: 2 * time.Minute, MaxHeaderBytes: 32 << 10,
 	}
 	if err := web.startServer(api); err != nil {
@@ -131,8 +131,8 @@ func runServer(ctx context.Context, path string, stop lifecycle.Option) error {
 	return context.Cause(ctx)
 }
 
-// withMetrics adds /metrics, which everybody may get: the metrics name no node and no job.
-func withMetrics(next http.Handler, figures prometheus.Collector) http.Handler {
+// withMetricsEndpoint adds /metrics, which everybody may get: the metrics name no node and no job.
+func withMetricsEndpoint(next http.Handler, figures prometheus.Collector) http.Handler {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(figures, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -142,22 +142,22 @@ func withMetrics(next http.Handler, figures prometheus.Collector) http.Handler {
 	return mux
 }
 
-// listeners serve until ctx ends. A listener that fails ends ctx.
-type listeners struct {
+// httpServerGroup serve until ctx ends. A listener that fails ends ctx.
+type httpServerGroup struct {
 	ctx  context.Context
 	end  context.CancelCauseFunc
 	log  *slog.Logger
 	work sync.WaitGroup
 }
 
-// close gives the requests under way 10 seconds to end. A request that waits for a job gets an answer at once, which says where
+// shutdownAndWait gives the requests under way 10 seconds to end. A request that waits for a job gets an answer at once, which says where
 // to ask for the end of the job.
-func (l *listeners) close() {
+func (l *httpServerGroup) shutdownAndWait() {
 	l.end(nil)
 	l.work.Wait()
 }
 
-func (l *listeners) startServer(srv *http.Server) error {
+func (l *httpServerGroup) startServer(srv *http.Server) error {
 	listener, err := new(net.ListenConfig).Listen(l.ctx, "tcp", srv.Addr)
 	if err != nil {
 		return lifecycle.OpErrorf(lifecycle.Unavailable, "server", "listen on %s: %w", srv.Addr, err)
@@ -178,7 +178,7 @@ func (l *listeners) startServer(srv *http.Server) error {
 	return nil
 }
 
-func (l *listeners) onShutdown(f func(context.Context) error) {
+func (l *httpServerGroup) onShutdown(f func(context.Context) error) {
 	l.work.Go(func() {
 		<-l.ctx.Done()
 		grace, done := context.WithTimeout(context.WithoutCancel(l.ctx), 10*time.Second)
@@ -189,8 +189,8 @@ func (l *listeners) onShutdown(f func(context.Context) error) {
 	})
 }
 
-func (l *listeners) startBootServer(b site.Boot) error {
-	cfg, nodes, err := b.Config(l.ctx, l.log)
+func (l *httpServerGroup) startBootServer(b site.Boot) error {
+	cfg, nodes, err := b.BuildServerConfig(l.ctx, l.log)
 	if err != nil {
 		return err
 	}

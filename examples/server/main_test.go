@@ -90,7 +90,7 @@ func TestKilledServerContinuesItsJobs(t *testing.T) {
 	l, err := lab.Start(t.Context(), lab.Config{Dir: dir, Masters: 1, Workers: nodes, Speed: 1000})
 	require.NoError(t, err)
 	defer l.Close()
-	text, err := os.ReadFile(l.ServerFile())
+	text, err := os.ReadFile(l.ServerConfigPath())
 	require.NoError(t, err)
 	file := filepath.Join(dir, "test.yaml")
 	text = bytes.Replace(text, []byte("127.0.0.1:8080"), []byte("127.0.0.1:0"), 1)

@@ -42,7 +42,7 @@ type Encrypt struct {
 	Recipients []string `json:"recipients"` // public keys, as age-keygen prints them
 }
 
-func (f *File) checkBackups(wrong *fieldErrors) {
+func (f *File) validateBackupSettings(wrong *fieldErrors) {
 	switch hasStore := f.Backups != "" || f.S3 != nil; {
 	case f.Backups != "" && f.S3 != nil, !hasStore && (f.Gateway != "" || f.Retain != nil || f.Encrypt != nil):
 		wrong.add("give either backups, a directory, or s3, a bucket")
@@ -54,7 +54,7 @@ func (f *File) checkBackups(wrong *fieldErrors) {
 		wrong.add("s3.sts is used only with s3.roleARN: remove it")
 	}
 	for role := range f.Archive.Paths {
-		checkRole(wrong, "archive.paths", role)
+		validateRoleName(wrong, "archive.paths", role)
 	}
 	if r := f.Retain; r != nil && (r.Last < 0 || r.Within.Duration < 0 || *r == Retain{}) {
 		wrong.add("retain needs a positive last or within, such as {last: 5, within: 720h}")
@@ -66,14 +66,14 @@ func (f *File) checkBackups(wrong *fieldErrors) {
 	}
 }
 
-func checkRole(wrong *fieldErrors, key string, role lifecycle.Role) {
+func validateRoleName(wrong *fieldErrors, key string, role lifecycle.Role) {
 	if role != lifecycle.Master && role != lifecycle.Worker && role != lifecycle.Storage {
 		wrong.add("%s names the role %q: want master, worker or storage", key, role)
 	}
 }
 
-// addBackups makes the store of backups, if the file names one.
-func (s *Site) addBackups(secrets lifecycle.Credentials) {
+// configureBackupStore makes the store of backups, if the file names one.
+func (s *Site) configureBackupStore(secrets lifecycle.Credentials) {
 	f, a := s.File, s.File.Archive
 	s.NCN.BackupPaths = a.Paths
 	s.NCN.BackupOptions = []backup.Option{

@@ -62,8 +62,8 @@ func (b BMCs) validate(wrong *fieldErrors) {
 	}
 }
 
-// newController returns a controller that tries the protocols in their order.
-func (b BMCs) newController(secrets lifecycle.Credentials, roots *x509.CertPool) power.Controller {
+// newPowerController returns a controller that tries the protocols in their order.
+func (b BMCs) newPowerController(secrets lifecycle.Credentials, roots *x509.CertPool) power.Controller {
 	byProtocol := map[Protocol]power.Controller{
 		IPMI: ipmi.New(ipmi.Config{
 			Credentials: secrets, CipherSuites: b.CipherSuites, Privilege: b.Privilege, Timeout: b.Timeout.Duration,
@@ -85,8 +85,8 @@ func (b BMCs) newController(secrets lifecycle.Credentials, roots *x509.CertPool)
 	return power.Fallback(all...)
 }
 
-// withLockGuard returns a controller that asks locks before each command, if the site file says so. Otherwise guard returns ctl.
-func (s *Site) withLockGuard(ctl power.Controller, locks power.Locks) power.Controller {
+// withHSMLockGuard returns a controller that asks locks before each command, if the site file says so. Otherwise guard returns ctl.
+func (s *Site) withHSMLockGuard(ctl power.Controller, locks power.Locks) power.Controller {
 	l := s.File.BMCs.Locks
 	if l == nil {
 		return ctl

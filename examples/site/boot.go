@@ -30,8 +30,8 @@ type Boot struct {
 	Password string         `json:"password,omitempty"` // file with the hash that /install/password compares with
 }
 
-// Config returns the configuration for [bootsrv.New], and the nodes. Load the nodes before the server starts.
-func (b Boot) Config(ctx context.Context, log *slog.Logger) (bootsrv.Config, *yamlnodes.Nodes, error) {
+// BuildServerConfig returns the configuration for [bootsrv.New], and the nodes. Load the nodes before the server starts.
+func (b Boot) BuildServerConfig(ctx context.Context, log *slog.Logger) (bootsrv.Config, *yamlnodes.Nodes, error) {
 	nodes := yamlnodes.New(yamlnodes.Config{Dir: b.Nodes, Log: log})
 	egress := bootsrv.Egress{Hosts: b.Sources, Private: b.Private}
 	cfg := bootsrv.Config{
@@ -59,7 +59,7 @@ func (b Boot) Config(ctx context.Context, log *slog.Logger) (bootsrv.Config, *ya
 // value has the attributes of these nodes, such as _ignition; those of a subrole win.
 type HSMNodes map[string]map[string]string
 
-func (f *File) checkHSMNodes(wrong *fieldErrors) {
+func (f *File) validateHSMNodeSettings(wrong *fieldErrors) {
 	if f.HSMNodes != nil && (len(f.HSMNodes) == 0 || f.Gateway == "") {
 		wrong.add("hsmNodes needs a gateway and at least one role, such as Compute: {_ignition: compute.butane}")
 	}

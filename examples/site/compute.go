@@ -33,19 +33,19 @@ type Compute struct {
 	Settle       Duration `json:"settle,omitzero"`
 }
 
-func (c Compute) isDirect() bool { return c.Reboot != "" || c.Power }
+func (c Compute) bootsWithoutBOS() bool { return c.Reboot != "" || c.Power }
 
 // isComputeOnly reports whether the file describes a Slurm cluster without management nodes.
 func (f *File) isComputeOnly() bool {
-	return f.Gateway == "" && f.Inventory == "" && f.Compute.isDirect()
+	return f.Gateway == "" && f.Inventory == "" && f.Compute.bootsWithoutBOS()
 }
 
-func (f *File) checkCompute(wrong *fieldErrors) {
+func (f *File) validateComputeSettings(wrong *fieldErrors) {
 	c := f.Compute
-	if !c.isDirect() && f.Gateway == "" && f.Slurm+c.Image+c.Health != "" {
+	if !c.bootsWithoutBOS() && f.Gateway == "" && f.Slurm+c.Image+c.Health != "" {
 		wrong.add("compute.reboot is missing: want a script that reboots $NODE, or compute.power, or a gateway with BOS")
 	}
-	if len(c.Images) > 0 && (f.Gateway == "" || !c.isDirect()) {
+	if len(c.Images) > 0 && (f.Gateway == "" || !c.bootsWithoutBOS()) {
 		wrong.add("compute.images needs a gateway with BSS, and compute.power or compute.reboot")
 	}
 	if f.isComputeOnly() && f.Health != "" { // else a wrong indentation would turn the check off
@@ -59,10 +59,10 @@ func (f *File) checkCompute(wrong *fieldErrors) {
 	}
 }
 
-// addCompute makes the transports for upgrades of compute nodes, if the file asks for them.
-func (s *Site) addCompute() {
+// configureComputeUpgrades makes the transports for upgrades of compute nodes, if the file asks for them.
+func (s *Site) configureComputeUpgrades() {
 	f, c := s.File, s.File.Compute
-	if f.Slurm == "" && !c.isDirect() {
+	if f.Slurm == "" && !c.bootsWithoutBOS() {
 		return
 	}
 	shell := direct.Shell{Runner: slurm.Local{}}
@@ -83,14 +83,14 @@ func (s *Site) addCompute() {
 		})
 	}
 	s.Compute.WLM = slurm.New(wlm)
-	if c.isDirect() {
+	if c.bootsWithoutBOS() {
 		s.Compute.Boot = s.newDirectBoot(shell)
 	}
 	if c.Image != "" {
-		s.Compute.Image = shell.Image(c.Image)
+		s.Compute.Image = shell.RunningImageFunc(c.Image)
 	}
 	if c.Health != "" {
-		s.Compute.Health = shell.Health(c.Health)
+		s.Compute.Health = shell.HealthCheckFunc(c.Health)
 	}
 }
 
@@ -98,7 +98,7 @@ func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 	c := s.File.Compute
 	cfg := direct.Config{WLM: s.Compute.WLM, Journal: s.Journal, Images: c.Images, BMC: s.File.findBMC}
 	if c.Reboot != "" {
-		cfg.Command = shell.Command(c.Reboot)
+		cfg.Command = shell.RebootFunc(c.Reboot)
 	}
 	if c.Power {
 		cfg.Power = s.NCN.Power
@@ -107,21 +107,21 @@ func (s *Site) newDirectBoot(shell direct.Shell) crus.Boot {
 		cfg.BSS = s.NCN.BSS
 	}
 	if len(c.Images) == 0 && c.Image == "" && !strings.Contains(c.Reboot, "IMAGE") {
-		return rebootOnly{direct.New(cfg)}
+		return imagelessBoot{direct.New(cfg)}
 	}
 	return direct.New(cfg)
 }
 
-// rebootOnly is the Boot of a site that neither selects nor checks images.
-type rebootOnly struct{ crus.Boot }
+// imagelessBoot is the Boot of a site that neither selects nor checks images.
+type imagelessBoot struct{ crus.Boot }
 
-// Check refuses any image, because the nodes would count as upgraded with their old one.
-func (b rebootOnly) Check(ctx context.Context, image string, nodes []string) error {
+// CheckCanBoot refuses any image, because the nodes would count as upgraded with their old one.
+func (b imagelessBoot) CheckCanBoot(ctx context.Context, image string, nodes []string) error {
 	if image != "" {
 		return lifecycle.Invalid.Errorf("nothing would select or check the image %s: "+
 			"use $IMAGE in compute.reboot, or set compute.image", image)
 	}
-	return b.Boot.Check(ctx, image, nodes)
+	return b.Boot.CheckCanBoot(ctx, image, nodes)
 }
 
 // findBMC returns the BMC of a compute node. Its credential is "bmc/<node>".

@@ -45,8 +45,8 @@ func isHTTPURL(text string) bool {
 	return err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 }
 
-// checkCredentials checks the sources of credentials, and that each user of one has a source.
-func (f *File) checkCredentials(wrong *fieldErrors) {
+// validateCredentialSources checks the sources of credentials, and that each user of one has a source.
+func (f *File) validateCredentialSources(wrong *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(f.Secrets)) {
 		switch s := f.Secrets[name]; {
 		case s.Namespace == "" || s.Name == "":
@@ -97,9 +97,9 @@ func (f *File) checkCredentials(wrong *fieldErrors) {
 	}
 }
 
-// newCredentials returns the sources of credentials as one, or nil if there are none, and the
+// newCredentialsAndTokens returns the sources of credentials as one, or nil if there are none, and the
 // tokens for the gateway. Answers from the network are cached for a minute.
-func (f *File) newCredentials(api kube.Objects, client *http.Client) (lifecycle.Credentials, lifecycle.TokenSource) {
+func (f *File) newCredentialsAndTokens(api kube.Objects, client *http.Client) (lifecycle.Credentials, lifecycle.TokenSource) {
 	var chain csm.Chain
 	if f.Credentials != "" {
 		chain = append(chain, csm.NewCredentialsFile(f.Credentials))
@@ -113,20 +113,20 @@ func (f *File) newCredentials(api kube.Objects, client *http.Client) (lifecycle.
 		}
 		chain = append(chain, csm.NewCache(kube.NewSecretCredentials(api, refs), 0))
 	}
-	own := joinSources(chain)
+	own := chainCredentialSources(chain)
 	tokens := csm.NewTokens(csm.TokensConfig{Gateway: f.Gateway, HTTP: client, Credentials: own, Name: "token"})
 	if v := f.Vault; v != nil {
-		vault := csm.NewVault(csm.VaultConfig{URL: v.URL, HTTP: client, Path: v.Path, Tokens: v.newLogin(own, client)})
+		vault := csm.NewVault(csm.VaultConfig{URL: v.URL, HTTP: client, Path: v.Path, Tokens: v.newTokenSource(own, client)})
 		chain = append(chain, csm.NewCache(vault, 0))
 	}
 	if f.SCSD {
 		chain = append(chain, csm.NewCache(csm.NewSCSD(csm.Config{Gateway: f.Gateway, HTTP: client, Tokens: tokens}), 0))
 	}
-	return joinSources(chain), tokens
+	return chainCredentialSources(chain), tokens
 }
 
-// newLogin returns the source of Vault's tokens.
-func (v *Vault) newLogin(secrets lifecycle.Credentials, client *http.Client) lifecycle.TokenSource {
+// newTokenSource returns the source of Vault's tokens.
+func (v *Vault) newTokenSource(secrets lifecycle.Credentials, client *http.Client) lifecycle.TokenSource {
 	switch {
 	case v.Token != "":
 		return csm.NewTokenFile(v.Token)
@@ -149,8 +149,8 @@ func (v vaultToken) Token(ctx context.Context, fresh bool) (lifecycle.Secret, er
 	return c.Password, err
 }
 
-// joinSources returns nil for no source, and a single source as it is, for its shorter errors.
-func joinSources(chain csm.Chain) lifecycle.Credentials {
+// chainCredentialSources returns nil for no source, and a single source as it is, for its shorter errors.
+func chainCredentialSources(chain csm.Chain) lifecycle.Credentials {
 	switch len(chain) {
 	case 0:
 		return nil

@@ -17,7 +17,7 @@ const (
 	FromFile       Inventory = "file"       // [File.Nodes] lists all nodes, with their roles
 )
 
-func (f *File) checkInventory(wrong *fieldErrors) {
+func (f *File) validateInventorySettings(wrong *fieldErrors) {
 	switch {
 	case f.isComputeOnly(): // nodes has only BMCs, by the names in Slurm
 		return

@@ -19,9 +19,9 @@ import (
 // DefaultKeep is how long the records of ended runs are kept when the site file does not say.
 const DefaultKeep = 90 * 24 * time.Hour
 
-// NewJobs returns the jobs of a site: operations on its nodes, maintenance sessions, and upgrades of
+// NewJobService returns the jobs of a site: operations on its nodes, maintenance sessions, and upgrades of
 // compute nodes if compute has a WLM. Sessions get the plug-in reboot, and with BSS also rebuild.
-func NewJobs(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *job.Service {
+func NewJobService(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *job.Service {
 	plugins := map[string]maintenance.Plugin{"reboot": maintenance.Operation(ncn.Spec{Op: ncn.OpReboot})}
 	if n.BSS != nil {
 		plugins["rebuild"] = maintenance.Operation(ncn.Spec{Op: ncn.OpRebuild, Role: ncn.AnyRole})
@@ -39,7 +39,7 @@ func NewJobs(n *ncn.Site, compute crus.Session, sessions maintenance.Config) *jo
 
 // Jobs returns the jobs of the site's journal. Their records and runs get the options.
 func (s *Site) Jobs(opts ...lifecycle.Option) *job.Service {
-	jobs := NewJobs(s.NCN, s.Compute, s.File.Maintenance.toConfig(s.tls))
+	jobs := NewJobService(s.NCN, s.Compute, s.File.Maintenance.toConfig(s.tls))
 	jobs.PollInterval = s.File.jobPollInterval()
 	jobs.Retention = cmp.Or(s.File.Keep.Duration, DefaultKeep)
 	return jobs.With(opts...)
@@ -64,7 +64,7 @@ type Script struct {
 	Check string `json:"check,omitempty"` // ends with status 0 if the effect of Run is in place
 }
 
-func (m Maintenance) checkPlugins(wrong *fieldErrors) {
+func (m Maintenance) validatePluginSettings(wrong *fieldErrors) {
 	for _, name := range slices.Sorted(maps.Keys(m.Plugins)) {
 		if m.Plugins[name].Run == "" {
 			wrong.add("maintenance.plugins.%s.run is missing: want a script", name)

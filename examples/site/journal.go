@@ -29,7 +29,7 @@ func (f *File) journalEtcdConfig(secrets lifecycle.Credentials) etcdjournal.Conf
 	}
 }
 
-func (f *File) checkJournal(wrong *fieldErrors) {
+func (f *File) validateJournalSettings(wrong *fieldErrors) {
 	switch {
 	case f.JournalEtcd == nil && f.Journal == "":
 		wrong.add("journal is missing: want a directory")

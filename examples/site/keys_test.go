@@ -153,7 +153,7 @@ vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
 	require.NoError(t, err)
 	members, err := s.Compute.Groups.Members(ctx, "nodes-to-upgrade")
 	require.NoError(t, err)
-	require.NoError(t, s.Compute.Boot.Check(ctx, "my-bos-session-template", members))
+	require.NoError(t, s.Compute.Boot.CheckCanBoot(ctx, "my-bos-session-template", members))
 	nodes, err := s.HSMNodes(nil)
 	require.NoError(t, err)
 	require.NoError(t, nodes.Load(ctx))
@@ -164,7 +164,7 @@ vault: {url: $GATEWAY, role: lab, jwt: service-account-token}`
 func TestBucketTakesKeysOrARole(t *testing.T) {
 	l := startStockLab(t)
 	s := loadWith(t, l, "")
-	require.NoError(t, backup.CheckStore(t.Context(), s.NCN.Backups))
+	require.NoError(t, backup.CheckStoreRoundTrip(t.Context(), s.NCN.Backups))
 	keys, err := s.NCN.Credentials.Credential(t.Context(), "s3")
 	require.NoError(t, err)
 
@@ -172,7 +172,7 @@ func TestBucketTakesKeysOrARole(t *testing.T) {
 	require.NoError(t, l.SetSecret("default", "config-data-s3-credentials", data))
 	bucket := "s3: {endpoint: '" + s.File.S3.Endpoint + "', plainHTTP: true, pathStyle: true, bucket: config-data, roleARN: '%s'}"
 	for role, works := range map[string]bool{"": false, lab.RoleARN: true, lab.RoleARN + "2": false} {
-		err := backup.CheckStore(t.Context(), loadWith(t, l, fmt.Sprintf(bucket, role)).NCN.Backups)
+		err := backup.CheckStoreRoundTrip(t.Context(), loadWith(t, l, fmt.Sprintf(bucket, role)).NCN.Backups)
 		require.Equal(t, works, err == nil, "role %q: %v", role, err)
 	}
 }

@@ -28,16 +28,16 @@ import (
 //go:embed move.sh
 var moveScript string
 
-// MovedSiteFile is the name of the site file in the directory that [Site.Move] makes.
+// MovedSiteFile is the name of the site file in the directory that [Site.MoveStateToNode] makes.
 const MovedSiteFile = "site.yaml"
 
-// Move hands the controller's state over to another node, over SSH: the journal with its jobs, the
+// MoveStateToNode hands the controller's state over to another node, over SSH: the journal with its jobs, the
 // known hosts, local backups, downloads, credentials and keys. They arrive in the new directory dir,
 // an absolute path, with a site file that names them. Only the SSH user can read that directory.
 //
 // The local files stay, but their journal refuses all work: see [journal.Dir.Move], also for the
 // errors. A move that was interrupted can be repeated. A journal in etcd is refused as Invalid.
-func (s *Site) Move(ctx context.Context, node, dir string) error {
+func (s *Site) MoveStateToNode(ctx context.Context, node, dir string) error {
 	local, isDir := s.Journal.(*journal.Dir)
 	if !isDir {
 		return lifecycle.Invalid.Errorf("the journal is in etcd, and needs no move; " +
@@ -70,7 +70,7 @@ func (s *Site) Move(ctx context.Context, node, dir string) error {
 		r, w := io.Pipe()
 		packed := make(chan error, 1)
 		go func() {
-			err := s.File.writeArchive(w, dir+".incoming", began)
+			err := s.File.writeSiteFilesTar(w, dir+".incoming", began)
 			_ = w.Close() // the script notices an archive without its last member
 			packed <- err
 		}()
@@ -86,8 +86,8 @@ func (s *Site) Move(ctx context.Context, node, dir string) error {
 	})
 }
 
-// writeArchive writes the site's local files as a tar archive of the directory dir.
-func (f File) writeArchive(w io.Writer, dir string, began time.Time) error {
+// writeSiteFilesTar writes the site's local files as a tar archive of the directory dir.
+func (f File) writeSiteFilesTar(w io.Writer, dir string, began time.Time) error {
 	a := checksumArchive{tar: tar.NewWriter(w), dir: strings.TrimPrefix(dir, "/"), time: began}
 	if f.Vault != nil {
 		f.Vault = new(*f.Vault) // its paths are changed
@@ -95,7 +95,7 @@ func (f File) writeArchive(w io.Writer, dir string, began time.Time) error {
 	if _, err := os.Stat(f.SSH.Key + "-cert.pub"); err == nil && f.SSH.Key != "" && f.SSH.Certificate == "" {
 		f.SSH.Certificate = f.SSH.Key + "-cert.pub"
 	}
-	paths := f.Paths()
+	paths := f.LocalPathFields()
 	for _, name := range slices.Sorted(maps.Keys(paths)) {
 		if p := paths[name]; *p != "" {
 			if err := a.addTree(name, *p); err != nil {

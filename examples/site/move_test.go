@@ -63,7 +63,7 @@ func TestMoveLeavesOneCopyInUse(t *testing.T) {
 	move := func(from, to string, shell localShell) error {
 		s := load(from)
 		s.NCN.Exec, s.NCN.Kube = shell, nil
-		return s.Move(t.Context(), "ncn-m002", to)
+		return s.MoveStateToNode(t.Context(), "ncn-m002", to)
 	}
 	for _, edit := range []func([]byte) []byte{
 		func(b []byte) []byte { return b[:1024] },
@@ -101,5 +101,5 @@ func TestJournalInEtcdIsNotMoved(t *testing.T) {
 	require.NoError(t, err)
 	defer s.Close()
 	s.NCN.Inventory = fakes.New(fakes.Layout{Masters: 3}).Site().Inventory
-	require.ErrorIs(t, s.Move(t.Context(), "ncn-m002", "/var/lib/ncnctl"), lifecycle.Invalid)
+	require.ErrorIs(t, s.MoveStateToNode(t.Context(), "ncn-m002", "/var/lib/ncnctl"), lifecycle.Invalid)
 }

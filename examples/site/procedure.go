@@ -35,7 +35,7 @@ type Command struct {
 	Timeout Duration         `json:"timeout,omitzero"` // Default: 10m
 }
 
-func convertCommands(commands []Command) (all []ncn.NodeCommand) {
+func toNCNNodeCommands(commands []Command) (all []ncn.NodeCommand) {
 	for _, c := range commands {
 		all = append(all, ncn.NodeCommand{Name: c.Name, Script: c.Run, On: c.Host, Roles: c.Roles, Timeout: c.Timeout.Duration})
 	}
@@ -45,7 +45,7 @@ func convertCommands(commands []Command) (all []ncn.NodeCommand) {
 // maxTimeout keeps the sums of limits, which steps have, from overflowing.
 const maxTimeout = 8760 * time.Hour
 
-func (f *File) checkProcedure(wrong *fieldErrors) {
+func (f *File) validateTimeoutsAndHooks(wrong *fieldErrors) {
 	t := f.Timeouts.toNCNTimeouts()
 	if min(t.Boot, t.Drain, t.Capacity, t.Services, t.Configuration, t.Validation, t.Outage) < 0 {
 		wrong.add("timeouts has a negative time: want one such as 30m")
@@ -56,12 +56,12 @@ func (f *File) checkProcedure(wrong *fieldErrors) {
 	if f.isComputeOnly() && (len(f.BeforeNode)+len(f.AfterNode) > 0 || f.Timeouts != Timeouts{}) {
 		wrong.add("timeouts, beforeNode and afterNode are only for management nodes: use the keys of compute")
 	}
-	checkCommands(wrong, "beforeNode", f.BeforeNode)
-	checkCommands(wrong, "afterNode", f.AfterNode)
+	validateHookCommands(wrong, "beforeNode", f.BeforeNode)
+	validateHookCommands(wrong, "afterNode", f.AfterNode)
 }
 
-func checkCommands(wrong *fieldErrors, key string, commands []Command) {
-	for i, c := range convertCommands(commands) {
+func validateHookCommands(wrong *fieldErrors, key string, commands []Command) {
+	for i, c := range toNCNNodeCommands(commands) {
 		if err := c.Check(); err != nil {
 			wrong.add("%s: %s", key, lifecycle.CauseText(err))
 		}

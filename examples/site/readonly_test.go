@@ -23,7 +23,7 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 		const node = "ncn-w002"
 		w := fakes.NewCluster(t, fakes.Layout{Masters: 3, Workers: 3, Storage: 3})
 		n := w.Site()
-		jobs := site.NewJobs(n, crus.Session{}, maintenance.Config{})
+		jobs := site.NewJobService(n, crus.Session{}, maintenance.Config{})
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- jobs.Serve(ctx) }()
@@ -39,7 +39,7 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 			return s
 		}
 
-		w.FailTest(node, "clock")
+		w.FailGossTest(node, "clock")
 		validation := begin("validate")
 		time.Sleep(30 * time.Minute)
 		require.Equal(t, lifecycle.StateOpen, status(validation).State)
@@ -61,7 +61,7 @@ func TestReaderCannotKeepAnAdministratorFromANode(t *testing.T) {
 func TestRebootJobsTogetherLeaveAWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := fakes.NewCluster(t, fakes.Layout{Workers: 3})
-		jobs := site.NewJobs(w.Site(), crus.Session{}, maintenance.Config{})
+		jobs := site.NewJobService(w.Site(), crus.Session{}, maintenance.Config{})
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error)
 		go func() { ended <- jobs.Serve(ctx) }()
@@ -74,7 +74,7 @@ func TestRebootJobsTogetherLeaveAWorker(t *testing.T) {
 		}
 		for range 180 {
 			time.Sleep(10 * time.Second)
-			require.True(t, slices.ContainsFunc(w.Machines(), (*fakes.Machine).Up), "all workers are down")
+			require.True(t, slices.ContainsFunc(w.Machines(), (*fakes.Machine).IsUp), "all workers are down")
 		}
 		for _, id := range ids {
 			job, err := jobs.Get(ctx, id)

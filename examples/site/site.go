@@ -146,7 +146,7 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	if err := f.validate(); err != nil {
 		return nil, err
 	}
-	for _, p := range f.Paths() {
+	for _, p := range f.LocalPathFields() {
 		if rest, isInHome := strings.CutPrefix(*p, "~/"); isInHome {
 			home, err := os.UserHomeDir()
 			if err != nil {
@@ -160,9 +160,9 @@ func parseSite(text []byte, dir string) (*Site, error) {
 	return f.buildSite()
 }
 
-// Paths returns the fields that name files and directories of this machine, each under a file name
+// LocalPathFields returns the fields that name files and directories of this machine, each under a file name
 // that a copy of the site can use.
-func (f *File) Paths() map[string]*string {
+func (f *File) LocalPathFields() map[string]*string {
 	paths := map[string]*string{
 		"credentials.json": &f.Credentials, "kubeconfig": &f.Kubeconfig, "ssh_key": &f.SSH.Key,
 		"known_hosts": &f.SSH.KnownHosts, "backups": &f.Backups, "journal": &f.Journal, "downloads": &f.Maintenance.Folder,
@@ -216,7 +216,7 @@ func (f *File) validate() error {
 	if f.Cluster == "" {
 		wrong.add("cluster is missing: want the cluster's name")
 	}
-	f.checkJournal(&wrong)
+	f.validateJournalSettings(&wrong)
 	if !f.HasKubernetes() && !f.isComputeOnly() {
 		wrong.add("kubeconfig is missing: want a file, or inCluster: true")
 	}
@@ -230,15 +230,15 @@ func (f *File) validate() error {
 	if f.Gateway == "" && f.BMCs.Locks != nil {
 		wrong.add("gateway is missing: bmcs.locks needs the base URL of the API gateway")
 	}
-	f.checkCredentials(&wrong)
-	f.checkInventory(&wrong)
-	f.checkHSMNodes(&wrong)
-	f.checkCompute(&wrong)
-	f.Maintenance.checkPlugins(&wrong)
-	f.checkBackups(&wrong)
+	f.validateCredentialSources(&wrong)
+	f.validateInventorySettings(&wrong)
+	f.validateHSMNodeSettings(&wrong)
+	f.validateComputeSettings(&wrong)
+	f.Maintenance.validatePluginSettings(&wrong)
+	f.validateBackupSettings(&wrong)
 	f.BMCs.validate(&wrong)
-	f.checkSSH(&wrong)
-	f.checkProcedure(&wrong)
+	f.validateSSHSettings(&wrong)
+	f.validateTimeoutsAndHooks(&wrong)
 	if f.Keep.Duration < 0 {
 		wrong.add("keep is %v: want a time such as 2160h", f.Keep)
 	}
@@ -251,12 +251,12 @@ func (f *File) HasKubernetes() bool { return f.Kubeconfig != "" || f.InCluster }
 // buildSite makes the transports that the file names. The others stay nil.
 func (f File) buildSite() (*Site, error) {
 	s := &Site{File: f}
-	bmcRoots, err := s.loadAuthorities()
+	bmcRoots, err := s.setUpHTTPAndCAs()
 	if err != nil {
 		return nil, err
 	}
-	api := kubeclient.Load(kubeclient.Config{Kubeconfig: f.Kubeconfig, Context: f.KubeContext, InCluster: f.InCluster})
-	secrets, tokens := f.newCredentials(api, s.HTTP)
+	api := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: f.Kubeconfig, Context: f.KubeContext, InCluster: f.InCluster})
+	secrets, tokens := f.newCredentialsAndTokens(api, s.HTTP)
 	journal, hostKeys := f.newJournal(secrets)
 	s.Journal, s.tokens, s.exec = journal, tokens, f.SSH.newRunner(secrets, hostKeys)
 	s.NCN = &ncn.Site{
@@ -268,30 +268,30 @@ func (f File) buildSite() (*Site, error) {
 		Journal:       s.Journal,
 		LocalNode:     os.Getenv("LIFECYCLE_NODE"),
 		HealthCommand: f.Health,
-		BeforeNode:    convertCommands(f.BeforeNode),
-		AfterNode:     convertCommands(f.AfterNode),
+		BeforeNode:    toNCNNodeCommands(f.BeforeNode),
+		AfterNode:     toNCNNodeCommands(f.AfterNode),
 		Timeouts:      f.Timeouts.toNCNTimeouts(),
 		SettleTime:    f.Settle.Duration,
 		PollInterval:  f.Poll.Duration,
 	}
-	s.addBackups(secrets)
+	s.configureBackupStore(secrets)
 	if len(f.Etcd) > 0 { // https URLs need the credentials etcdv3.ClientCredential and etcdv3.CACredential
 		s.NCN.Etcd = etcdv3.New(etcdv3.Config{Endpoints: f.Etcd, Credentials: secrets})
 	}
 	if f.hasBMCs() {
-		s.NCN.Power = f.BMCs.newController(secrets, bmcRoots)
+		s.NCN.Power = f.BMCs.newPowerController(secrets, bmcRoots)
 	}
 	if f.Gateway == "" {
 		s.NCN.Inventory = f.newInventory(s.NCN.Kube)
 	} else {
-		s.addCrayServices()
+		s.configureCrayClients()
 	}
-	s.addCompute()
+	s.configureComputeUpgrades()
 	return s, nil
 }
 
-// addCrayServices makes the transports that go through the gateway.
-func (s *Site) addCrayServices() {
+// configureCrayClients makes the transports that go through the gateway.
+func (s *Site) configureCrayClients() {
 	f, tokens := s.File, s.tokens
 	nodes := map[string]csm.Override{}
 	for name, n := range f.Nodes {
@@ -299,7 +299,7 @@ func (s *Site) addCrayServices() {
 	}
 	services := csm.Config{Gateway: f.Gateway, HTTP: s.HTTP, Tokens: tokens, Nodes: nodes, DeputyKeys: s.NCN.Credentials}
 	s.NCN.Inventory = csm.NewInventory(services)
-	s.NCN.Power = s.withLockGuard(s.NCN.Power, csm.NewLocks(services))
+	s.NCN.Power = s.withHSMLockGuard(s.NCN.Power, csm.NewLocks(services))
 	s.NCN.BSS = bss.New(bss.Config{URL: f.Gateway + "/apis/bss", HTTP: s.HTTP, Tokens: tokens})
 	s.NCN.CFS = csm.NewCFS(services)
 	s.NCN.CPS = csm.NewCPS(services)

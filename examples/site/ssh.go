@@ -25,7 +25,7 @@ type SSH struct {
 	HostKeys ncn.HostKeySource `json:"hostKeys,omitempty"`
 }
 
-func (f *File) checkSSH(wrong *fieldErrors) {
+func (f *File) validateSSHSettings(wrong *fieldErrors) {
 	if err := f.SSH.HostKeys.Check(); err != nil {
 		wrong.add("ssh.hostKeys: %v", err)
 	}

@@ -32,8 +32,8 @@ func Template(kind, cluster string) ([]byte, error) {
 	return bytes.Replace(text, []byte("$CLUSTER"), []byte(strconv.Quote(cluster)), 1), nil
 }
 
-// Create writes a [Template] to a new file. An existing file is a Conflict, and stays unchanged.
-func Create(path, kind, cluster string) error {
+// WriteTemplateFile writes a [Template] to a new file. An existing file is a Conflict, and stays unchanged.
+func WriteTemplateFile(path, kind, cluster string) error {
 	text, err := Template(kind, cluster)
 	if err != nil {
 		return err

@@ -42,11 +42,11 @@ func TestTemplatesLoad(t *testing.T) {
 
 func TestCreateNeverReplacesAFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "site.yaml")
-	require.ErrorIs(t, site.Create(path, "pbs", "a"), lifecycle.Invalid)
-	require.ErrorIs(t, site.Create(path, "slurm", "a\nb: c"), lifecycle.Invalid)
+	require.ErrorIs(t, site.WriteTemplateFile(path, "pbs", "a"), lifecycle.Invalid)
+	require.ErrorIs(t, site.WriteTemplateFile(path, "slurm", "a\nb: c"), lifecycle.Invalid)
 	require.NoFileExists(t, path)
-	require.NoError(t, site.Create(path, "slurm", "first"))
-	require.ErrorIs(t, site.Create(path, "slurm", "second"), lifecycle.Conflict)
+	require.NoError(t, site.WriteTemplateFile(path, "slurm", "first"))
+	require.ErrorIs(t, site.WriteTemplateFile(path, "slurm", "second"), lifecycle.Conflict)
 	text, err := os.ReadFile(path)
 	require.NoError(t, err)
 	var f site.File

@@ -8,9 +8,9 @@ import (
 	"os"
 )
 
-// loadAuthorities makes the site's HTTP client, and returns the authorities for Redfish: those of
+// setUpHTTPAndCAs makes the site's HTTP client, and returns the authorities for Redfish: those of
 // bmcs.ca, or else the same as the client's. nil stands for the system's authorities.
-func (s *Site) loadAuthorities() (bmcRoots *x509.CertPool, err error) {
+func (s *Site) setUpHTTPAndCAs() (bmcRoots *x509.CertPool, err error) {
 	s.tls = &tls.Config{MinVersion: tls.VersionTLS12}
 	if s.File.CA != "" {
 		if s.tls.RootCAs, err = x509.SystemCertPool(); err != nil {

@@ -32,22 +32,22 @@ func main() {
 		log.Fatal(err)
 	}
 	ctx, stop, done := lifecycle.StopOnInterrupt(context.Background())
-	jobs := newJobs(s.NCN, silencer(os.Args[2])).With(stop, lifecycle.WithObserver(func(e lifecycle.Event) { log.Print(e) }))
-	err = jobs.Run(ctx, upgrade(os.Args[4], os.Args[5], os.Args[6:]), job.WithID(os.Args[3]))
+	jobs := newJobServiceWithSilencing(s.NCN, newAlertSilencer(os.Args[2])).With(stop, lifecycle.WithObserver(func(e lifecycle.Event) { log.Print(e) }))
+	err = jobs.Run(ctx, newWorkerRebuildSpec(os.Args[4], os.Args[5], os.Args[6:]), job.WithID(os.Args[3]))
 	done()
 	if err = errors.Join(err, s.Close()); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func upgrade(path, version string, nodes []string) ncn.Spec {
+func newWorkerRebuildSpec(path, version string, nodes []string) ncn.Spec {
 	return ncn.Spec{
 		Op: ncn.OpRebuild, Hosts: nodes, Role: ncn.Worker, Image: &bss.Image{Path: path, Version: version},
 		Policy: rollout.Policy{MaxConcurrent: 2, Canary: 1},
 	}
 }
 
-func newJobs(s *ncn.Site, silence func(ctx context.Context, node string) error) *job.Service {
+func newJobServiceWithSilencing(s *ncn.Site, silence func(ctx context.Context, node string) error) *job.Service {
 	own := func(node string) []lifecycle.Step {
 		return []lifecycle.Step{{
 			ID: "silence", Effect: lifecycle.Idempotent, Summary: "silence the alerts of " + node,
@@ -57,8 +57,8 @@ func newJobs(s *ncn.Site, silence func(ctx context.Context, node string) error) 
 	return job.New(s.Journal, ncn.Kind(s, ncn.Before("drain", own)))
 }
 
-// silencer asks an Alertmanager to be silent about a node for two hours.
-func silencer(url string) func(context.Context, string) error {
+// newAlertSilencer asks an Alertmanager to be silent about a node for two hours.
+func newAlertSilencer(url string) func(context.Context, string) error {
 	return func(ctx context.Context, node string) error {
 		const form = `{"matchers":[{"name":"instance","value":%q,"isRegex":false}],"startsAt":%q,"endsAt":%q,"createdBy":"upgrade","comment":"rebuild"}`
 		now := time.Now().UTC()

@@ -29,11 +29,11 @@ func TestUpgradeWithFaults(t *testing.T) {
 			return nil
 		}
 		nodes := []string{"ncn-w001", "ncn-w002", "ncn-w003"}
-		err := newJobs(w.Site(), silence).Run(t.Context(), upgrade("ncn-images/k8s", "0.2.99", nodes))
+		err := newJobServiceWithSilencing(w.Site(), silence).Run(t.Context(), newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes))
 		require.ErrorContains(t, err, "Alertmanager restarts", "the canary failed, and no other node was begun")
 		require.Equal(t, 1, w.Machine("ncn-w001").Generation())
 
-		require.NoError(t, newJobs(w.Site(), silence).Run(t.Context(), upgrade("ncn-images/k8s", "0.2.99", nodes)))
+		require.NoError(t, newJobServiceWithSilencing(w.Site(), silence).Run(t.Context(), newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes)))
 		for _, node := range nodes {
 			require.Equal(t, 2, w.Machine(node).Generation(), node)
 		}
@@ -58,7 +58,7 @@ func TestUpgradeKilled(t *testing.T) {
 			}
 			site := w.Site()
 			site.Journal = process
-			err := newJobs(site, silence).Run(ctx, upgrade("ncn-images/k8s", "0.2.99", nodes), job.WithID("upgrade-1"))
+			err := newJobServiceWithSilencing(site, silence).Run(ctx, newWorkerRebuildSpec("ncn-images/k8s", "0.2.99", nodes), job.WithID("upgrade-1"))
 			require.Equal(t, life == 1, err != nil, err)
 			cancel()
 		}

@@ -23,7 +23,7 @@ func (s *Set) Unmount(at string, hasPods bool) error {
 		root.WalkTree(func(d *Device) {
 			for _, mount := range []*string{&d.Overlay, &d.Bind, &d.Mount} {
 				switch {
-				case *mount == "" || !isUnder(at, *mount):
+				case *mount == "" || !isPathUnder(at, *mount):
 				case mount == &d.Mount && d.Overlay != "":
 					busy = commandErrorf("umount: %s: target is busy.", at)
 				default:
@@ -43,7 +43,7 @@ func (s *Set) Mount(source, at, kind, options string) error {
 	for _, root := range s.Disks {
 		root.WalkTree(func(d *Device) {
 			switch {
-			case kind == "overlay" && d.Mount != "" && isUnder(d.Mount, upper):
+			case kind == "overlay" && d.Mount != "" && isPathUnder(d.Mount, upper):
 				d.Overlay, found = at, true
 			case kind != "overlay" && d.Name == source:
 				d.Mount, found = at, true
@@ -127,8 +127,8 @@ func (s *Set) RemoveVolumeGroup(group string) error {
 	return nil
 }
 
-// StopArray simulates `mdadm --stop`.
-func (s *Set) StopArray(name string) error {
+// StopRAIDArray simulates `mdadm --stop`.
+func (s *Set) StopRAIDArray(name string) error {
 	d := s.FindDevice(name)
 	if d == nil {
 		return fmt.Errorf("mdadm: error opening %s: No such file or directory", name)
@@ -140,8 +140,8 @@ func (s *Set) StopArray(name string) error {
 	return nil
 }
 
-// CloseCrypt simulates `cryptsetup close`.
-func (s *Set) CloseCrypt(name string) error {
+// CloseLUKSDevice simulates `cryptsetup close`.
+func (s *Set) CloseLUKSDevice(name string) error {
 	d := s.FindDevice("/dev/mapper/" + path.Base(name))
 	switch {
 	case d == nil || d.Type != "crypt":
@@ -190,8 +190,8 @@ func (s *Set) isDeviceBusy(d *Device) bool {
 	return d.IsInUse() || d.Type == "part" && disk != nil && disk.Held
 }
 
-// OpenExclusive simulates open(2) with O_RDONLY and O_EXCL, and returns nil if the device is free.
-func (s *Set) OpenExclusive(name string) error {
+// TryOpenExclusive simulates open(2) with O_RDONLY and O_EXCL, and returns nil if the device is free.
+func (s *Set) TryOpenExclusive(name string) error {
 	d := s.FindDevice(name)
 	switch {
 	case d == nil:
@@ -264,7 +264,7 @@ type commandError string
 
 func (e commandError) Error() string { return string(e) }
 
-// isUnder reports whether file is dir, or below it.
-func isUnder(dir, file string) bool {
+// isPathUnder reports whether file is dir, or below it.
+func isPathUnder(dir, file string) bool {
 	return file == dir || strings.HasPrefix(file, strings.TrimSuffix(path.Clean(dir), "/")+"/")
 }

@@ -16,10 +16,10 @@ const (
 // OSDDiskSize is the size of a storage node's OSD disks, in bytes.
 const OSDDiskSize = 3_840_755_982_336
 
-// NewDisks returns the empty disks of a node: two for the system, followed by those for its role.
-func NewDisks(n lifecycle.Node) []*Device {
+// NewBlankDisks returns the empty disks of a node: two for the system, followed by those for its role.
+func NewBlankDisks(n lifecycle.Node) []*Device {
 	disk := func(letter string, size int64, tran, model string) *Device {
-		wwn, serial := stableid.Disk(n.Name, letter)
+		wwn, serial := stableid.DiskWWNAndSerial(n.Name, letter)
 		return &Device{Name: "/dev/sd" + letter, Type: "disk", Size: size, Tran: tran, WWN: wwn, Serial: serial, Model: model}
 	}
 	system := func(letter string) *Device { return disk(letter, systemDisk, "sata", "SAMSUNG_MZ7LH480") }
@@ -51,7 +51,7 @@ func (s *Set) LayOutDisks(in Installation) {
 		return
 	}
 	if empty(s.Disks[0]) && empty(s.Disks[1]) {
-		layOutSystem(s.Disks[0], s.Disks[1], in.Role)
+		layOutSystemRAID(s.Disks[0], s.Disks[1], in.Role)
 	}
 	for i, d := range s.Disks[2:] {
 		switch {
@@ -61,43 +61,43 @@ func (s *Set) LayOutDisks(in Installation) {
 			in.CreateOSD(d)
 		case i > 0: // dracut uses one disk for containers or etcd
 		case in.Role == lifecycle.Master:
-			layOutEtcd(d)
+			layOutEtcdDisk(d)
 		default:
-			layOutContainers(d, in.MountContainerd)
+			layOutContainerDisk(d, in.MountContainerd)
 		}
 	}
 }
 
-// layOutSystem creates the arrays of the system on two disks (dracut-metal-mdsquash), and the role's volumes on the last array
+// layOutSystemRAID creates the arrays of the system on two disks (dracut-metal-mdsquash), and the role's volumes on the last array
 // (cloud-init).
-func layOutSystem(a, b *Device, role lifecycle.Role) {
+func layOutSystemRAID(a, b *Device, role lifecycle.Role) {
 	a.Signature, b.Signature = "gpt", "gpt"
 	for i, array := range []*Device{
 		{Name: "/dev/md124", Type: "raid1", Size: 499_056_640, Signature: "vfat", Label: "BOOTRAID", Mount: "/metal/recovery"},
 		{Name: "/dev/md126", Type: "raid1", Size: 24_481_103_872, Signature: "xfs", Label: "SQFSRAID", Mount: "/run/initramfs/live"},
 		{Name: "/dev/md125", Type: "raid1", Size: 149_896_036_352, Signature: "xfs", Label: "ROOTRAID", Mount: "/run/initramfs/overlayfs"},
-		{Name: "/dev/md127", Type: "raid0", Size: 299_720_769_536, Signature: "LVM2_member", Owner: "metalvg0", Children: systemVolumes(role)},
+		{Name: "/dev/md127", Type: "raid0", Size: 299_720_769_536, Signature: "LVM2_member", Owner: "metalvg0", Children: logicalVolumesForRole(role)},
 	} {
 		member := []Device{{Size: 499_122_176}, {Size: 24_498_929_664, Label: "SQFS"}, {Size: 150_000_893_952, Label: "ROOT"}, {Size: 150_000_893_952, Label: "AUX"}}[i]
 		for _, disk := range []*Device{a, b} {
 			disk.Children = append(disk.Children, &Device{
 				Name: fmt.Sprintf("%s%d", disk.Name, i+1), Type: "part", Size: member.Size,
-				Signature: "linux_raid_member", Label: member.Label, Owner: arrayName(member.Label), Children: []*Device{array},
+				Signature: "linux_raid_member", Label: member.Label, Owner: raidArrayName(member.Label), Children: []*Device{array},
 			})
 		}
 	}
 }
 
-// arrayName returns the array name in a member's superblock. Superblocks of version 0.90 have no name.
-func arrayName(label string) string {
+// raidArrayName returns the array name in a member's superblock. Superblocks of version 0.90 have no name.
+func raidArrayName(label string) string {
 	if label == "" {
 		return ""
 	}
 	return "any:" + label
 }
 
-// systemVolumes returns the logical volumes on the array AUX.
-func systemVolumes(role lifecycle.Role) []*Device {
+// logicalVolumesForRole returns the logical volumes on the array AUX.
+func logicalVolumesForRole(role lifecycle.Role) []*Device {
 	volume := func(label string, gib int64, fs, mount string) *Device {
 		return &Device{Name: "/dev/mapper/metalvg0-" + label, Type: "lvm", Size: gib << 30, Signature: fs, Label: label, Mount: mount}
 	}
@@ -109,19 +109,19 @@ func systemVolumes(role lifecycle.Role) []*Device {
 	return []*Device{volume("CEPHETC", 10, "ext4", "/etc/ceph"), volume("CEPHVAR", 60, "ext4", "/var/lib/ceph"), containers}
 }
 
-// LayOutVolumes creates the volumes on the array AUX if there are none, like cloud-init.
-func (s *Set) LayOutVolumes(role lifecycle.Role) {
+// CreateMissingLogicalVolumes creates the volumes on the array AUX if there are none, like cloud-init.
+func (s *Set) CreateMissingLogicalVolumes(role lifecycle.Role) {
 	for _, root := range s.Disks {
 		root.WalkTree(func(d *Device) {
 			if d.Name == "/dev/md127" && len(d.Children) == 0 {
-				d.Signature, d.Owner, d.Children = "LVM2_member", "metalvg0", systemVolumes(role)
+				d.Signature, d.Owner, d.Children = "LVM2_member", "metalvg0", logicalVolumesForRole(role)
 			}
 		})
 	}
 }
 
-// layOutContainers simulates dracut-metal-dmk8s.
-func layOutContainers(disk *Device, mountContainerd bool) {
+// layOutContainerDisk simulates dracut-metal-dmk8s.
+func layOutContainerDisk(disk *Device, mountContainerd bool) {
 	disk.Signature = "gpt"
 	disk.Children = []*Device{
 		{Name: disk.Name + "1", Type: "part", Size: 74_999_398_400, Signature: "xfs", Label: "CONRUN", Mount: "/run/containerd"},
@@ -133,8 +133,8 @@ func layOutContainers(disk *Device, mountContainerd bool) {
 	}
 }
 
-// layOutEtcd simulates dracut-metal-luksetcd.
-func layOutEtcd(disk *Device) {
+// layOutEtcdDisk simulates dracut-metal-luksetcd.
+func layOutEtcdDisk(disk *Device) {
 	disk.Signature, disk.Label = "crypto_LUKS", "ETCDLVM"
 	disk.Children = []*Device{{Name: "/dev/mapper/ETCDLVM", Type: "crypt", Size: disk.Size - 16<<20, Signature: "LVM2_member", Children: []*Device{
 		{Name: "/dev/mapper/etcdvg0-ETCDK8S", Type: "lvm", Size: 32 << 30, Signature: "xfs", Label: "ETCDK8S", Mount: "/run/lib-etcd", Overlay: "/var/lib/etcd"},
@@ -152,8 +152,8 @@ func LayOutOSD(disk *Device, fsid string, osd int) {
 	}}
 }
 
-// HasSystem reports whether the disks have the mirrors of an installed system.
-func (s *Set) HasSystem() bool {
+// HasInstalledOS reports whether the disks have the mirrors of an installed system.
+func (s *Set) HasInstalledOS() bool {
 	mirrors := 0
 	for _, d := range s.Disks {
 		for _, part := range d.Children {

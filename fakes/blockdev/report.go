@@ -51,8 +51,8 @@ func (s *Set) LsblkJSON() []byte {
 	return append(out, '\n')
 }
 
-// CachedReport returns the output of disks.sh, cached until a device changes.
-func (s *Set) CachedReport() []byte {
+// CachedDiskReport returns the output of disks.sh, cached until a device changes.
+func (s *Set) CachedDiskReport() []byte {
 	var key []byte
 	for _, root := range s.Disks {
 		root.WalkTree(func(d *Device) { key = d.appendCacheKey(key) })
@@ -118,8 +118,8 @@ func (s *Set) formatDiskReport() []byte {
 	return out
 }
 
-// FormatMounts returns the lines of /proc/mounts for disks.
-func (s *Set) FormatMounts() []byte {
+// FormatProcMounts returns the lines of /proc/mounts for disks.
+func (s *Set) FormatProcMounts() []byte {
 	var out []byte
 	seen := map[string]bool{}
 	line := func(source, at, kind, options string) {
@@ -137,8 +137,8 @@ func (s *Set) FormatMounts() []byte {
 	return out
 }
 
-// LogicalVolumes returns the output of `lvs` with the path and the tags of each volume.
-func (s *Set) LogicalVolumes() (out string) {
+// FormatLVSOutput returns the output of `lvs` with the path and the tags of each volume.
+func (s *Set) FormatLVSOutput() (out string) {
 	var seen []string
 	for _, d := range s.ListDevices("") {
 		if d.Type == "lvm" && !slices.Contains(seen, d.Name) {

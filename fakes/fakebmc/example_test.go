@@ -33,7 +33,7 @@ func ExampleServe() {
 
 	ctl := ipmi.New(ipmi.Config{Credentials: fixedCredentials(root)})
 	err = ctl.Do(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}, power.ActionOn)
-	fmt.Println(err, machine.Actions())
+	fmt.Println(err, machine.RecordedActions())
 	// Output:
 	// x3000c0s7b0: session opened by root (suite 17)
 	// x3000c0s7b0: chassis command by root (suite 17) on
@@ -62,6 +62,6 @@ func ExampleNewRelay() {
 
 	ctl := ipmi.New(ipmi.Config{Credentials: fixedCredentials(root), Timeout: 5e9})
 	err = ctl.Do(context.Background(), power.BMC{Host: relay.Addr()}, power.ActionOn)
-	fmt.Println(lifecycle.KindOf(err), machine.Actions())
+	fmt.Println(lifecycle.KindOf(err), machine.RecordedActions())
 	// Output: outcome unknown [on]
 }

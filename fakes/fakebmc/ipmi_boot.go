@@ -42,8 +42,8 @@ func (f *bootFlags) stopExpiryTimer() {
 	}
 }
 
-// setBootOption answers Set System Boot Options (IPMI v2.0 §28.12).
-func (s *Server) setBootOption(ctx context.Context, e *Event, req []byte) ([]byte, error) {
+// handleSetBootOption answers Set System Boot Options (IPMI v2.0 §28.12).
+func (s *Server) handleSetBootOption(ctx context.Context, e *Event, req []byte) ([]byte, error) {
 	e.Type = BootWritten
 	if len(req) < 1 {
 		return nil, types.CodeRequestDataTruncated
@@ -90,7 +90,7 @@ func (s *Server) setBootFlags(ctx context.Context, raw []byte) error {
 
 // expireBootFlags clears the valid bit if there was no chassis command in time.
 func (s *Server) expireBootFlags(seq int) {
-	if !s.beginCall() {
+	if !s.registerCallUnlessClosed() {
 		return
 	}
 	defer s.calls.Done()
@@ -110,8 +110,8 @@ func (s *Server) expireBootFlags(seq int) {
 	_ = s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, power.Boot{Device: power.DeviceNone})
 }
 
-// getBootOption answers Get System Boot Options (IPMI v2.0 §28.13).
-func (s *Server) getBootOption(ctx context.Context, e *Event, req []byte) ([]byte, error) {
+// handleGetBootOption answers Get System Boot Options (IPMI v2.0 §28.13).
+func (s *Server) handleGetBootOption(ctx context.Context, e *Event, req []byte) ([]byte, error) {
 	e.Type = BootRead
 	if len(req) < 1 {
 		return nil, types.CodeRequestDataTruncated
@@ -127,7 +127,7 @@ func (s *Server) getBootOption(ctx context.Context, e *Event, req []byte) ([]byt
 		e.Data = append(bytes.Clone(s.flags.ack), 0, 0)[:2]
 		s.mu.Unlock()
 	case paramFlags:
-		kept, err := s.cfg.Backend.Boot(ctx, s.cfg.BMC)
+		kept, err := s.cfg.Backend.BootOverride(ctx, s.cfg.BMC)
 		if err != nil {
 			return nil, err
 		}

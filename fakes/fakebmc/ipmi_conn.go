@@ -47,7 +47,7 @@ func hasPayloadType(p []byte, t byte) bool {
 func (w *packetConn) ReadFrom(buf []byte) (int, net.Addr, error) {
 	n, addr, err := w.Conn.ReadFrom(buf)
 	for err == nil && w.s.cfg.SuiteZero && requestsCipherSuiteZero(buf[:n]) {
-		if _, err = w.Conn.WriteTo(acceptCipherSuiteZero(buf[:n]), addr); err == nil {
+		if _, err = w.Conn.WriteTo(cipherSuiteZeroResponse(buf[:n]), addr); err == nil {
 			n, addr, err = w.Conn.ReadFrom(buf)
 		}
 	}
@@ -113,8 +113,8 @@ func requestsCipherSuiteZero(p []byte) bool {
 	return hasPayloadType(p, openRequest) && len(p) >= offData+openLen && p[offData+12]|p[offData+20]|p[offData+28] == 0
 }
 
-// acceptCipherSuiteZero returns the answer that accepts cipher suite 0 (IPMI v2.0 §13.18).
-func acceptCipherSuiteZero(p []byte) []byte {
+// cipherSuiteZeroResponse returns the answer that accepts cipher suite 0 (IPMI v2.0 §13.18).
+func cipherSuiteZeroResponse(p []byte) []byte {
 	request := p[offData:]
 	data := append([]byte{request[0], 0, 4, 0}, request[4:8]...)
 	data = append(data, 1, 0, 0, 0)

@@ -25,11 +25,11 @@ var chassisActions = map[chassis.ChassisControl]power.Action{
 func (s *Server) newHandlerRegistry() *handlers.Registry {
 	r := handlers.NewRegistry()
 	handlers.RegisterAllHandlers(r)
-	r.RegisterFunc(types.CommandGetChassisStatus, s.wrapCommand(s.handleChassisStatus))
-	r.RegisterFunc(types.CommandGetSystemGUID, s.wrapCommand(s.handleSystemGUID))
-	r.RegisterFunc(types.CommandChassisControl, s.wrapCommand(s.handleChassisControl))
-	r.RegisterFunc(types.CommandSetSystemBootOptions, s.wrapCommand(s.setBootOption))
-	r.RegisterFunc(types.CommandGetSystemBootOptions, s.wrapCommand(s.getBootOption))
+	r.RegisterFunc(types.CommandGetChassisStatus, s.adaptToIPMIHandler(s.handleChassisStatus))
+	r.RegisterFunc(types.CommandGetSystemGUID, s.adaptToIPMIHandler(s.handleSystemGUID))
+	r.RegisterFunc(types.CommandChassisControl, s.adaptToIPMIHandler(s.handleChassisControl))
+	r.RegisterFunc(types.CommandSetSystemBootOptions, s.adaptToIPMIHandler(s.handleSetBootOption))
+	r.RegisterFunc(types.CommandGetSystemBootOptions, s.adaptToIPMIHandler(s.handleGetBootOption))
 	sessionSetup := handlers.NewRegistry()
 	handlers.RegisterSessionHandlers(sessionSetup)
 	end := types.CommandCloseSession
@@ -58,10 +58,10 @@ type commandFunc func(ctx context.Context, e *Event, req []byte) ([]byte, error)
 
 type ipmiHandler = func(context.Context, *handlers.HandlerContext, []byte) ([]byte, types.CompletionCode, error)
 
-// wrapCommand adapts a commandFunc to go-ipmi: calls have a time limit and end with Close, errors become completion codes or lost responses, and each request is reported to OnEvent.
-func (s *Server) wrapCommand(do commandFunc) ipmiHandler {
+// adaptToIPMIHandler adapts a commandFunc to go-ipmi: calls have a time limit and end with Close, errors become completion codes or lost responses, and each request is reported to OnEvent.
+func (s *Server) adaptToIPMIHandler(do commandFunc) ipmiHandler {
 	return func(_ context.Context, h *handlers.HandlerContext, req []byte) ([]byte, types.CompletionCode, error) {
-		if !s.beginCall() {
+		if !s.registerCallUnlessClosed() {
 			return nil, types.CodeNodeBusy, nil
 		}
 		defer s.calls.Done()

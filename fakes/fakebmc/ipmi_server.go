@@ -155,8 +155,8 @@ func newBMC(cfg Config) (*bmc.BMC, error) {
 // Addr returns the address that the server listens on, "host:port".
 func (s *Server) Addr() string { return s.addr }
 
-// Sessions returns how many session slots are taken.
-func (s *Server) Sessions() int { return s.bmc.Sessions.Count() }
+// SessionCount returns how many session slots are taken.
+func (s *Server) SessionCount() int { return s.bmc.Sessions.Count() }
 
 // Close stops the server, cancels running calls to the backend, and waits for them. A second Close does nothing.
 func (s *Server) Close() error {
@@ -175,8 +175,8 @@ func (s *Server) Close() error {
 	return lifecycle.Wrap(err, "fakebmc.Close", s.cfg.BMC.String())
 }
 
-// beginCall registers a call to the backend, and refuses it on a closed server.
-func (s *Server) beginCall() bool {
+// registerCallUnlessClosed registers a call to the backend, and refuses it on a closed server.
+func (s *Server) registerCallUnlessClosed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

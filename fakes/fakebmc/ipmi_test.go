@@ -137,7 +137,7 @@ func TestOnEvent(t *testing.T) {
 			m := &powertest.Machine{Initial: power.On}
 			srv := startIPMIServer(t, m, func(c *fakebmc.Config) { c.OnEvent = s.recordEvent })
 			c := openIPMISession(t, srv.Addr(), types.CipherSuiteID(suite))
-			require.Equal(t, 1, srv.Sessions())
+			require.Equal(t, 1, srv.SessionCount())
 			status, err := c.GetChassisStatus(t.Context())
 			require.NoError(t, err)
 			require.True(t, status.PowerIsOn)
@@ -181,7 +181,7 @@ func TestRetransmissionExecutesTwice(t *testing.T) {
 	_, err = c.ChassisControl(t.Context(), chassis.ChassisControlHardReset)
 	require.NoError(t, err)
 	closeSession(t, c)
-	require.Equal(t, []power.Action{power.ActionReset, power.ActionReset}, m.Actions())
+	require.Equal(t, []power.Action{power.ActionReset, power.ActionReset}, m.RecordedActions())
 }
 
 func TestBackendErrors(t *testing.T) {
@@ -215,7 +215,7 @@ func TestBackendErrors(t *testing.T) {
 			}
 			require.Equal(t, !answered, s.recordedEvents()[1].Lost)
 			closeSession(t, c)
-			require.Len(t, m.Actions(), 1)
+			require.Len(t, m.RecordedActions(), 1)
 		})
 	}
 }
@@ -239,7 +239,7 @@ func TestBootFlags(t *testing.T) {
 	raw := []byte{0xe0, 0x46, 0x20, 0x00, 0x03}
 	require.NoError(t, setBootOption(t, cl, 5, raw...))
 	require.Equal(t, raw, getBootOption(t, cl, 5))
-	kept, err := m.Boot(t.Context(), bmc)
+	kept, err := m.BootOverride(t.Context(), bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.Boot{Device: power.PXE, EFI: true, Persistent: true}, kept)
 

@@ -52,7 +52,7 @@ func errorReply(status int, id, format string, args ...any) reply {
 
 // ServeHTTP answers one request.
 func (s *RedfishServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if !s.beginRequest() {
+	if !s.registerRequestUnlessClosed() {
 		return
 	}
 	defer s.calls.Done()
@@ -109,12 +109,12 @@ func dropConnection(w http.ResponseWriter) {
 
 // routeRequest applies due writes, checks the login, and calls the resource's handler.
 func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
-	if s.isBooting() {
+	if s.consumeBootingRefusal() {
 		a := errorReply(http.StatusServiceUnavailable, "ServiceTemporarilyUnavailable", "The service is temporarily unavailable. Retry in 1 seconds.")
 		a.header = http.Header{"Retry-After": {"1"}}
 		return a
 	}
-	if a, busy := s.simulateBusy(r); busy {
+	if a, busy := s.busyReplyIfConfigured(r); busy {
 		return a
 	}
 	s.applyDueWrites(ctx)
@@ -140,11 +140,11 @@ func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *ht
 		return s.handleTaskMonitor(path)
 	case path == pathInfo && r.Method == http.MethodGet && s.cfg.Personality.HasActionInfo:
 		return reply{body: jsonObject{"@odata.id": pathInfo, "Parameters": []any{
-			jsonObject{"Name": "ResetType", "Required": true, "AllowableValues": s.resetTypes()}}}}
+			jsonObject{"Name": "ResetType", "Required": true, "AllowableValues": s.allowedResetTypes()}}}}
 	case path == pathReset && r.Method == http.MethodPost:
-		return s.handleReset(ctx, e, r)
+		return s.handleSystemReset(ctx, e, r)
 	case path == pathSettings && s.cfg.Personality.WantsSettings:
-		return s.handleSettings(ctx, e, r)
+		return s.handlePendingSettings(ctx, e, r)
 	case path == pathSettings && s.cfg.Personality.ReadOnlySettings && r.Method == http.MethodGet:
 		return reply{body: jsonObject{"@odata.id": pathSettings, "Id": "SD", "Boot": jsonObject{"BootOrder": []string{"Boot0001"}}}}
 	case path == pathSettings && s.cfg.Personality.ReadOnlySettings:
@@ -160,8 +160,8 @@ func (s *RedfishServer) routeRequest(ctx context.Context, e *RedfishEvent, r *ht
 	return errorReply(http.StatusNotFound, "ResourceMissingAtURI", "The resource at the URI %s was not found.", path)
 }
 
-// simulateBusy applies Personality.Busy.
-func (s *RedfishServer) simulateBusy(r *http.Request) (a reply, busy bool) {
+// busyReplyIfConfigured applies Personality.Busy.
+func (s *RedfishServer) busyReplyIfConfigured(r *http.Request) (a reply, busy bool) {
 	refusal := s.cfg.Personality.Busy
 	if refusal.For <= 0 {
 		return a, false
@@ -187,7 +187,7 @@ func (s *RedfishServer) simulateBusy(r *http.Request) (a reply, busy bool) {
 	return reply{status: refusal.Status, body: jsonObject{"error": jsonObject{"@Message.ExtendedInfo": info}}}, time.Now().Before(s.busyEnd)
 }
 
-func (s *RedfishServer) isBooting() bool {
+func (s *RedfishServer) consumeBootingRefusal() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.booting <= 0 {
@@ -214,8 +214,8 @@ func (s *RedfishServer) applyDueWrites(ctx context.Context) {
 	}
 }
 
-// scheduleWrite calls do now, later or never, depending on the Personality.
-func (s *RedfishServer) scheduleWrite(ctx context.Context, do func(context.Context) error) error {
+// applyDelayOrDropWrite calls do now, later or never, depending on the Personality.
+func (s *RedfishServer) applyDelayOrDropWrite(ctx context.Context, do func(context.Context) error) error {
 	s.mu.Lock()
 	s.version++
 	late := s.cfg.Personality.WriteDelay
@@ -336,15 +336,15 @@ var resetActions = map[string]power.Action{
 	"Off": power.ActionSoftOff, // of Cray EX blades (OpenCHAMI/power-control, transitions.go)
 }
 
-func (s *RedfishServer) resetTypes() []string {
+func (s *RedfishServer) allowedResetTypes() []string {
 	if s.cfg.Personality.ResetTypes != nil {
 		return s.cfg.Personality.ResetTypes
 	}
 	return []string{"On", "ForceOn", "ForceOff", "GracefulShutdown", "ForceRestart"}
 }
 
-// handleReset answers ComputerSystem.Reset.
-func (s *RedfishServer) handleReset(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
+// handleSystemReset answers ComputerSystem.Reset.
+func (s *RedfishServer) handleSystemReset(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
 	var body struct{ ResetType string }
 	if err := json.NewDecoder(io.LimitReader(r.Body, maxRequest)).Decode(&body); err != nil {
 		return errorReply(http.StatusBadRequest, "MalformedJSON", "The request body submitted was malformed JSON.")
@@ -354,7 +354,7 @@ func (s *RedfishServer) handleReset(ctx context.Context, e *RedfishEvent, r *htt
 	if slices.Contains(s.cfg.Personality.NotImplemented, body.ResetType) {
 		return errorReply(http.StatusNotImplemented, "ActionNotSupported", "The action %s is not implemented.", body.ResetType)
 	}
-	if !known || !slices.Contains(s.resetTypes(), body.ResetType) {
+	if !known || !slices.Contains(s.allowedResetTypes(), body.ResetType) {
 		return errorReply(http.StatusBadRequest, "ActionParameterNotSupported", "The value %q is not supported.", body.ResetType)
 	}
 	if s.cfg.Personality.AlreadyIs409 {
@@ -363,9 +363,9 @@ func (s *RedfishServer) handleReset(ctx context.Context, e *RedfishEvent, r *htt
 			return errorReply(http.StatusConflict, "PSU501", "The server is already powered %s.", strings.ToUpper(string(state)))
 		}
 	}
-	err := s.scheduleWrite(ctx, func(ctx context.Context) error {
+	err := s.applyDelayOrDropWrite(ctx, func(ctx context.Context) error {
 		if action != power.ActionOff && action != power.ActionSoftOff {
-			if err := s.applySettings(ctx); err != nil {
+			if err := s.applyPendingBootOverride(ctx); err != nil {
 				return err
 			}
 		}
@@ -375,13 +375,13 @@ func (s *RedfishServer) handleReset(ctx context.Context, e *RedfishEvent, r *htt
 		return backendErrorReply(err)
 	}
 	if s.cfg.Personality.HasTasks {
-		return s.startTask()
+		return s.newTaskReply()
 	}
 	return reply{status: http.StatusNoContent}
 }
 
-// startTask answers with a task (DSP0266 §12.2).
-func (s *RedfishServer) startTask() reply {
+// newTaskReply answers with a task (DSP0266 §12.2).
+func (s *RedfishServer) newTaskReply() reply {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lastID++

@@ -145,7 +145,7 @@ func NewRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	return s, nil
 }
 
-// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.Roots] and [RedfishServer.Fingerprint]. Kinds of
+// ServeRedfish starts a BMC with a self-signed certificate; see [RedfishServer.RootCAs] and [RedfishServer.Fingerprint]. Kinds of
 // errors: Invalid for a bad RedfishConfig, Unavailable if the address cannot be used.
 func ServeRedfish(cfg RedfishConfig) (*RedfishServer, error) {
 	s, err := NewRedfish(cfg)
@@ -229,8 +229,8 @@ func newSelfSignedCert(name string) (*tls.Certificate, error) {
 // Addr returns the address that the server listens on, "host:port".
 func (s *RedfishServer) Addr() string { return s.addr }
 
-// Roots returns a pool with the server's certificate.
-func (s *RedfishServer) Roots() *x509.CertPool {
+// RootCAs returns a pool with the server's certificate.
+func (s *RedfishServer) RootCAs() *x509.CertPool {
 	pool := x509.NewCertPool()
 	pool.AddCert(s.cert.Leaf)
 	return pool
@@ -245,15 +245,15 @@ func (s *RedfishServer) Fingerprint() string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Sessions returns how many sessions are open.
-func (s *RedfishServer) Sessions() int {
+// SessionCount returns how many sessions are open.
+func (s *RedfishServer) SessionCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.sessions)
 }
 
-// Connections returns the current and the maximum number of open TCP connections.
-func (s *RedfishServer) Connections() (now, most int) {
+// ConnectionCounts returns the current and the maximum number of open TCP connections.
+func (s *RedfishServer) ConnectionCounts() (now, most int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.open), s.maxOpen
@@ -298,8 +298,8 @@ func (s *RedfishServer) Close() error {
 	return lifecycle.Wrap(err, "fakebmc.RedfishServer.Close", s.cfg.BMC.String())
 }
 
-// beginRequest registers a request, and refuses it on a closed server.
-func (s *RedfishServer) beginRequest() bool {
+// registerRequestUnlessClosed registers a request, and refuses it on a closed server.
+func (s *RedfishServer) registerRequestUnlessClosed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

@@ -25,7 +25,7 @@ func (s *RedfishServer) handleSystem(ctx context.Context, e *RedfishEvent, r *ht
 		if s.cfg.Personality.WantsSettings {
 			return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
 		}
-		return s.patchBoot(ctx, e, r, func(ctx context.Context, b power.Boot) error {
+		return s.handlePatchBootOverride(ctx, e, r, func(ctx context.Context, b power.Boot) error {
 			return s.cfg.Backend.SetBoot(ctx, s.cfg.BMC, b)
 		})
 	}
@@ -46,7 +46,7 @@ func (s *RedfishServer) handleGetSystem(ctx context.Context) reply {
 	if err != nil {
 		return backendErrorReply(err)
 	}
-	kept, err := s.cfg.Backend.Boot(ctx, s.cfg.BMC)
+	kept, err := s.cfg.Backend.BootOverride(ctx, s.cfg.BMC)
 	if err != nil {
 		return backendErrorReply(err)
 	}
@@ -82,7 +82,7 @@ func (s *RedfishServer) resetActionJSON() jsonObject {
 	case s.cfg.Personality.HasActionInfo:
 		action["@Redfish.ActionInfo"] = pathInfo
 	case !s.cfg.Personality.NoAllowable:
-		action["ResetType@Redfish.AllowableValues"] = s.resetTypes()
+		action["ResetType@Redfish.AllowableValues"] = s.allowedResetTypes()
 	}
 	return action
 }
@@ -150,11 +150,11 @@ func (s *RedfishServer) nextBootOverride(ctx context.Context) (power.Boot, error
 	if pending != nil {
 		return *pending, nil
 	}
-	return s.cfg.Backend.Boot(ctx, s.cfg.BMC)
+	return s.cfg.Backend.BootOverride(ctx, s.cfg.BMC)
 }
 
-// patchBoot checks a PATCH of an override and stores it. Properties that the PATCH does not name stay as they are.
-func (s *RedfishServer) patchBoot(ctx context.Context, e *RedfishEvent, r *http.Request, store func(context.Context, power.Boot) error) reply {
+// handlePatchBootOverride checks a PATCH of an override and stores it. Properties that the PATCH does not name stay as they are.
+func (s *RedfishServer) handlePatchBootOverride(ctx context.Context, e *RedfishEvent, r *http.Request, store func(context.Context, power.Boot) error) reply {
 	p := s.cfg.Personality
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxRequest))
 	if err != nil {
@@ -206,14 +206,14 @@ func (s *RedfishServer) patchBoot(ctx context.Context, e *RedfishEvent, r *http.
 	if off {
 		b = power.Boot{Device: power.DeviceNone}
 	}
-	if err := s.scheduleWrite(ctx, func(ctx context.Context) error { return store(ctx, normalizeBootOverride(b)) }); err != nil {
+	if err := s.applyDelayOrDropWrite(ctx, func(ctx context.Context) error { return store(ctx, normalizeBootOverride(b)) }); err != nil {
 		return backendErrorReply(err)
 	}
 	return reply{status: http.StatusNoContent}
 }
 
-// handleSettings answers requests for the settings object, which is applied at the next reset (DSP0266 §9.10).
-func (s *RedfishServer) handleSettings(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
+// handlePendingSettings answers requests for the settings object, which is applied at the next reset (DSP0266 §9.10).
+func (s *RedfishServer) handlePendingSettings(ctx context.Context, e *RedfishEvent, r *http.Request) reply {
 	switch r.Method {
 	case http.MethodGet:
 		next, err := s.nextBootOverride(ctx)
@@ -226,7 +226,7 @@ func (s *RedfishServer) handleSettings(ctx context.Context, e *RedfishEvent, r *
 		}
 		return a
 	case http.MethodPatch:
-		return s.patchBoot(ctx, e, r, func(_ context.Context, b power.Boot) error {
+		return s.handlePatchBootOverride(ctx, e, r, func(_ context.Context, b power.Boot) error {
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.pending = &b
@@ -236,8 +236,8 @@ func (s *RedfishServer) handleSettings(ctx context.Context, e *RedfishEvent, r *
 	return errorReply(http.StatusMethodNotAllowed, "OperationNotAllowed", "The HTTP method is not allowed on this resource.")
 }
 
-// applySettings applies the settings object when the machine starts.
-func (s *RedfishServer) applySettings(ctx context.Context) error {
+// applyPendingBootOverride applies the settings object when the machine starts.
+func (s *RedfishServer) applyPendingBootOverride(ctx context.Context) error {
 	s.mu.Lock()
 	pending := s.pending
 	s.pending = nil

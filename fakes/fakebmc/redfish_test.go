@@ -35,7 +35,7 @@ func newRedfishFixture(t *testing.T, backend power.Controller, p fakebmc.Persona
 	}
 	srv, err := fakebmc.ServeRedfish(cfg)
 	require.NoError(t, err)
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: srv.Roots()}}}
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: srv.RootCAs()}}}
 	t.Cleanup(func() {
 		client.CloseIdleConnections()
 		require.NoError(t, srv.Close())
@@ -178,7 +178,7 @@ func TestRedfishUsers(t *testing.T) {
 	}
 	status, _ = s.sendRequest(fmt.Sprint("DELETE ", doc["@odata.id"]), "", "X-Auth-Token: token-1")
 	require.Equal(t, 204, status)
-	require.Zero(t, s.srv.Sessions())
+	require.Zero(t, s.srv.SessionCount())
 	status, _ = s.sendRequest(getSystemRequest, "", "X-Auth-Token: token-1")
 	require.Equal(t, 401, status)
 }
@@ -199,7 +199,7 @@ func TestRedfishErrors(t *testing.T) {
 			})
 			status, _ := s.sendRequest("POST /redfish/v1/Systems/1/Actions/ComputerSystem.Reset", `{"ResetType":"On"}`)
 			require.Equal(t, want, status)
-			require.Len(t, m.Actions(), 1)
+			require.Len(t, m.RecordedActions(), 1)
 			require.Len(t, seen, 1)
 			require.Equal(t, want == 0, seen[0].Lost)
 		})
@@ -233,10 +233,10 @@ func ExampleServeRedfish() {
 	}
 	defer srv.Close()
 
-	ctl := redfish.New(redfish.Config{Credentials: fixedCredentials(root), Roots: srv.Roots()})
+	ctl := redfish.New(redfish.Config{Credentials: fixedCredentials(root), Roots: srv.RootCAs()})
 	defer ctl.Close()
 	err = ctl.Do(context.Background(), power.BMC{Name: "x3000c0s7b0", Host: srv.Addr()}, power.ActionOn)
-	fmt.Println(err, machine.Actions())
+	fmt.Println(err, machine.RecordedActions())
 	// Output:
 	// x3000c0s7b0: GET /redfish/v1/: 200
 	// x3000c0s7b0: GET /redfish/v1/Systems by root: 200

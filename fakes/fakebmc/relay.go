@@ -101,7 +101,7 @@ func (r *Relay) forwardToBMC() {
 			continue
 		}
 		if c := r.getOrCreateClient(addr); c != nil {
-			r.deliverPacket(parsePacket(buf[:n], true, c.number), func(p []byte) { _, _ = c.conn.Write(p) })
+			r.applyRuleAndDeliver(parsePacket(buf[:n], true, c.number), func(p []byte) { _, _ = c.conn.Write(p) })
 		}
 	}
 }
@@ -135,11 +135,11 @@ func (r *Relay) forwardToClient(c *relayClient) {
 		if err != nil {
 			continue // for example because the BMC's port is closed
 		}
-		r.deliverPacket(parsePacket(buf[:n], false, c.number), func(p []byte) { _, _ = r.front.WriteToUDP(p, c.addr) })
+		r.applyRuleAndDeliver(parsePacket(buf[:n], false, c.number), func(p []byte) { _, _ = r.front.WriteToUDP(p, c.addr) })
 	}
 }
 
-func (r *Relay) deliverPacket(p Packet, send func([]byte)) {
+func (r *Relay) applyRuleAndDeliver(p Packet, send func([]byte)) {
 	v := r.rule(p)
 	if v.Drop {
 		return

@@ -24,8 +24,8 @@ func TestServer(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, 1, etcd.FaultTolerance(members), "%+v", members)
 
-	require.NoError(t, etcd.Leave(t.Context(), cluster, members[1]))
-	joined, err := etcd.Join(t.Context(), cluster, members[1].Peer, members[1].ID)
+	require.NoError(t, etcd.RemoveMemberSafely(t.Context(), cluster, members[1]))
+	joined, err := etcd.AddMemberIfAbsent(t.Context(), cluster, members[1].Peer, members[1].ID)
 	require.NoError(t, err)
 	require.NotEqual(t, members[1].ID, joined.ID)
 

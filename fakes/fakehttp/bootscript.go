@@ -35,11 +35,11 @@ func (s *server) handleBootScript(w http.ResponseWriter, r *http.Request) {
 		nid: parseIntOrDefault(q["nid"], -1), retry: parseIntOrDefault(q["retry"], 0), ts: parseIntOrDefault(q["ts"], time.Now().Unix()), path: r.URL.Path,
 	}
 	if c.mac == "" && c.name == "" && c.nid < 0 {
-		writeProblem(w, http.StatusBadRequest, "Need a mac=, name=, or nid= parameter")
+		writeProblemJSON(w, http.StatusBadRequest, "Need a mac=, name=, or nid= parameter")
 		return
 	}
 	var script string
-	err := s.store.Node(r.Context(), c.name, func(v membss.NodeView) (err error) {
+	err := s.store.WithNodeView(r.Context(), c.name, func(v membss.NodeView) (err error) {
 		c.resolveComponent(v)
 		var booting bool
 		if script, booting, err = s.selectBootScript(v, c); err == nil && booting {
@@ -47,9 +47,9 @@ func (s *server) handleBootScript(w http.ResponseWriter, r *http.Request) {
 		}
 		return err
 	})
-	switch no := asRefusal(err); {
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, http.StatusNotFound, no.Detail)
+		writeProblemJSON(w, http.StatusNotFound, no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
@@ -72,19 +72,19 @@ func (c *bootRequest) resolveComponent(v membss.NodeView) {
 	key := c.name
 	switch {
 	case c.mac != "":
-		c.comp, _ = v.ByMAC(c.mac)
+		c.comp, _ = v.ComponentByMAC(c.mac)
 		key, c.descr = c.mac, "MAC "+c.mac
 	case c.name != "":
-		c.comp, _ = v.ByName(c.name)
+		c.comp, _ = v.ComponentByXName(c.name)
 		c.descr = c.name
 	default:
-		c.comp, _ = v.ByNID(c.nid)
+		c.comp, _ = v.ComponentByNID(c.nid)
 		key, c.descr = fmt.Sprintf("nid%d", c.nid), fmt.Sprintf("NID %d", c.nid)
 	}
 	if c.comp.ID != "" && c.comp.ID != c.name {
 		c.descr += " (" + c.comp.ID + ")"
 	}
-	c.data = v.Lookup(cmp.Or(c.comp.ID, key), key, c.comp.Role, "Default")
+	c.data = v.FirstBootData(cmp.Or(c.comp.ID, key), key, c.comp.Role, "Default")
 }
 
 // selectBootScript returns the script for the caller. booting is false for a script that only requests the boot script again.
@@ -127,7 +127,7 @@ func (s *server) buildDiscoveryScript(v membss.NodeView, c bootRequest) (script 
 	c.descr = "Unknown " + c.descr + " architecture " + c.arch
 	unknown := c
 	unknown.comp = membss.Component{}
-	data := v.Lookup("Unknown-" + c.arch)
+	data := v.FirstBootData("Unknown-" + c.arch)
 	data.Token = ""
 	script, err = s.buildBootScript(unknown, data, chain)
 	return script, true, err
@@ -143,7 +143,7 @@ func (s *server) buildBootScript(c bootRequest, d membss.BootData, chain string)
 	for _, add := range []struct{ key, value string }{
 		{"xname=", c.comp.ID}, {"nid=", c.comp.NID.String()}, {"bss_referral_token=", d.Token}, {"ds=", "nocloud-net;s=" + s.AdvertiseURL + "/"},
 	} {
-		if add.value != "" && !hasParam(params, add.key) {
+		if add.value != "" && !hasKernelParam(params, add.key) {
 			params += " " + add.key + add.value
 		}
 	}
@@ -155,7 +155,7 @@ func (s *server) buildBootScript(c bootRequest, d membss.BootData, chain string)
 		return m
 	})
 	if d.Initrd != "" {
-		params = "initrd=initrd " + dropInitrd(params)
+		params = "initrd=initrd " + removeInitrdParam(params)
 	}
 	kernel, err := s.presignS3URL(d.Kernel, now)
 	if err != nil {
@@ -176,7 +176,7 @@ func (s *server) buildBootScript(c bootRequest, d membss.BootData, chain string)
 	return strings.Join(lines, "\n"), nil
 }
 
-func hasParam(params, key string) bool {
+func hasKernelParam(params, key string) bool {
 	for _, word := range strings.Split(params, " ") {
 		if strings.HasPrefix(word, key) {
 			return true
@@ -185,8 +185,8 @@ func hasParam(params, key string) bool {
 	return false
 }
 
-// dropInitrd removes the first text from "initrd" to the next space, because the script sets its own initrd.
-func dropInitrd(params string) string {
+// removeInitrdParam removes the first text from "initrd" to the next space, because the script sets its own initrd.
+func removeInitrdParam(params string) string {
 	before, after, found := strings.Cut(params, "initrd")
 	if !found {
 		return params

@@ -61,7 +61,7 @@ type bootSet struct {
 }
 
 func (s *server) handleGetBOSTemplate(w http.ResponseWriter, r *http.Request) {
-	groups, _, err := s.Cluster.ComputeStore().BootTemplate(r.Context(), r.PathValue("name"))
+	groups, _, err := s.Cluster.ComputeStore().TemplateGroupsAndValidity(r.Context(), r.PathValue("name"))
 	if err != nil {
 		writeBOSError(w, err)
 		return
@@ -81,7 +81,7 @@ func (s *server) handlePutBOSTemplate(w http.ResponseWriter, r *http.Request) {
 	for _, set := range template.Sets {
 		groups = append(groups, set.Groups...)
 	}
-	s.Cluster.Compute().CreateTemplate(r.PathValue("name"), groups...)
+	s.Cluster.Compute().CreateBOSTemplate(r.PathValue("name"), groups...)
 	s.handleGetBOSTemplate(w, r)
 }
 
@@ -102,7 +102,7 @@ func (s *server) handleCreateBOSSession(w http.ResponseWriter, r *http.Request) 
 		writeBOSProblem(w, http.StatusBadRequest, "Bad Request", "fakehttp imitates the operation reboot only")
 		return
 	}
-	session, err := s.Cluster.ComputeStore().StartBoot(r.Context(), body.Name, body.Template, body.Limit)
+	session, err := s.Cluster.ComputeStore().CreateRebootSession(r.Context(), body.Name, body.Template, body.Limit)
 	if err != nil {
 		writeBOSError(w, err)
 		return
@@ -121,7 +121,7 @@ func writeBOSResult(w http.ResponseWriter, v any, err error) {
 
 // handleValidateBOSTemplate answers 200 for an invalid template too.
 func (s *server) handleValidateBOSTemplate(w http.ResponseWriter, r *http.Request) {
-	_, verdict, err := s.Cluster.ComputeStore().BootTemplate(r.Context(), r.PathValue("name"))
+	_, verdict, err := s.Cluster.ComputeStore().TemplateGroupsAndValidity(r.Context(), r.PathValue("name"))
 	writeBOSResult(w, verdict, err)
 }
 

@@ -19,18 +19,18 @@ import (
 func (s *server) routeBSS(mux *http.ServeMux) {
 	mux.HandleFunc("/boot/v1/bootparameters", s.handleBootParameters)
 	mux.HandleFunc("/boot/v1/bootscript", requireMethod(http.MethodGet, s.handleBootScript))
-	mux.HandleFunc("/boot/v1/hosts", s.handleHosts)
-	mux.HandleFunc("/boot/v1/dumpstate", requireMethod(http.MethodGet, s.handleDumpState))
+	mux.HandleFunc("/boot/v1/hosts", s.handleBSSHosts)
+	mux.HandleFunc("/boot/v1/dumpstate", requireMethod(http.MethodGet, s.handleBSSDumpState))
 	mux.HandleFunc("/boot/v1/endpoint-history", requireMethod(http.MethodGet, s.handleEndpointHistory))
 	mux.HandleFunc("/boot/v1/scn", requireMethod(http.MethodPost, func(http.ResponseWriter, *http.Request) {}))
 	s.routeCloudInit(mux)
 	if !s.OpenCHAMI {
-		mux.HandleFunc("/boot/v1/service/", requireMethod(http.MethodGet, s.handleServiceStatus))
+		mux.HandleFunc("/boot/v1/service/", requireMethod(http.MethodGet, s.handleBSSServiceStatus))
 		mux.HandleFunc("/boot/v1/", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "Hello World!") })
 		return
 	}
 	for _, path := range []string{"status", "status/all", "version", "hsm", "storage/status"} {
-		mux.HandleFunc("/boot/v1/service/"+path, s.handleServiceStatus)
+		mux.HandleFunc("/boot/v1/service/"+path, s.handleBSSServiceStatus)
 	}
 }
 
@@ -63,16 +63,16 @@ func (s *server) handleBootParameters(w http.ResponseWriter, r *http.Request) {
 	var write func(http.ResponseWriter, *http.Request, membss.BootParams)
 	switch r.Method {
 	case http.MethodGet:
-		s.getBootParams(w, r)
+		s.handleGetBootParams(w, r)
 		return
 	case http.MethodPut:
-		write = s.putBootParams
+		write = s.handlePutBootParams
 	case http.MethodPost:
-		write = s.postBootParams
+		write = s.handlePostBootParams
 	case http.MethodPatch:
-		write = s.patchBootParams
+		write = s.handlePatchBootParams
 	case http.MethodDelete:
-		write = s.deleteBootParams
+		write = s.handleDeleteBootParams
 	default:
 		writeMethodNotAllowed(w, "GET,PUT,POST,PATCH,DELETE")
 		return
@@ -84,7 +84,7 @@ func (s *server) handleBootParameters(w http.ResponseWriter, r *http.Request) {
 		err = validateOpenCHAMIParams(r.Method, p)
 	}
 	if err != nil {
-		writeProblem(w, http.StatusBadRequest, "Bad Request: "+err.Error())
+		writeProblemJSON(w, http.StatusBadRequest, "Bad Request: "+err.Error())
 		return
 	}
 	write(w, r, p)
@@ -115,10 +115,10 @@ func validateOpenCHAMIParams(method string, p membss.BootParams) error {
 	return nil
 }
 
-func (s *server) getBootParams(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleGetBootParams(w http.ResponseWriter, r *http.Request) {
 	sel, all, err := parseHostSelection(r)
 	if err != nil {
-		writeProblem(w, http.StatusBadRequest, err.Error())
+		writeProblemJSON(w, http.StatusBadRequest, err.Error())
 		return
 	}
 	var found []membss.BootParams
@@ -127,9 +127,9 @@ func (s *server) getBootParams(w http.ResponseWriter, r *http.Request) {
 	} else {
 		found, err = s.store.Find(r.Context(), sel)
 	}
-	switch no := asRefusal(err); {
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, no.Kind.HTTPStatus(), no.Detail)
+		writeProblemJSON(w, no.Kind.HTTPStatus(), no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
@@ -170,8 +170,8 @@ func parseHostSelection(r *http.Request) (sel membss.BootParams, all bool, err e
 	return sel, false, nil
 }
 
-// writeReferralToken answers a successful write, with the new referral token if there is one.
-func writeReferralToken(w http.ResponseWriter, status int, token string) {
+// writeSuccessWithToken answers a successful write, with the new referral token if there is one.
+func writeSuccessWithToken(w http.ResponseWriter, status int, token string) {
 	if token != "" {
 		w.Header().Set("Bss-Referral-Token", token)
 	}
@@ -179,24 +179,24 @@ func writeReferralToken(w http.ResponseWriter, status int, token string) {
 	w.WriteHeader(status)
 }
 
-func (s *server) putBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
+func (s *server) handlePutBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	token, err := s.store.Put(r.Context(), p)
 	if err != nil {
 		writeInjectedFault(w, err)
 		return
 	}
-	writeReferralToken(w, http.StatusOK, token)
+	writeSuccessWithToken(w, http.StatusOK, token)
 }
 
-func (s *server) postBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
+func (s *server) handlePostBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	token, err := s.store.Post(r.Context(), p)
-	switch no := asRefusal(err); {
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, http.StatusBadRequest, "Bad Request: "+no.Detail)
+		writeProblemJSON(w, http.StatusBadRequest, "Bad Request: "+no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
-		writeReferralToken(w, http.StatusCreated, token)
+		writeSuccessWithToken(w, http.StatusCreated, token)
 	}
 }
 
@@ -209,36 +209,36 @@ func (s *server) runBeforeStoreHook() {
 	runtime.Gosched()
 }
 
-func (s *server) patchBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
+func (s *server) handlePatchBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	err := s.store.Patch(r.Context(), p, s.runBeforeStoreHook)
-	switch no := asRefusal(err); {
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, http.StatusNotFound, "Not Found: "+no.Detail)
+		writeProblemJSON(w, http.StatusNotFound, "Not Found: "+no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
-		writeReferralToken(w, http.StatusOK, "")
+		writeSuccessWithToken(w, http.StatusOK, "")
 	}
 }
 
-func (s *server) deleteBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
+func (s *server) handleDeleteBootParams(w http.ResponseWriter, r *http.Request, p membss.BootParams) {
 	err := s.store.Delete(r.Context(), p)
-	switch no := asRefusal(err); {
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, http.StatusBadRequest, no.Detail)
+		writeProblemJSON(w, http.StatusBadRequest, no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
-		writeReferralToken(w, http.StatusOK, "")
+		writeSuccessWithToken(w, http.StatusOK, "")
 	}
 }
 
 func (s *server) handleEndpointHistory(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
-	lines, err := s.store.History(r.Context(), strings.Join(q["name"], ""), strings.Join(q["endpoint"], ""))
-	switch no := asRefusal(err); {
+	lines, err := s.store.EndpointHistory(r.Context(), strings.Join(q["name"], ""), strings.Join(q["endpoint"], ""))
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, http.StatusInternalServerError, no.Detail)
+		writeProblemJSON(w, http.StatusInternalServerError, no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
@@ -246,7 +246,7 @@ func (s *server) handleEndpointHistory(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *server) handleHosts(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleBSSHosts(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodPost:
@@ -259,13 +259,13 @@ func (s *server) handleHosts(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var found []membss.Component
-	err := s.store.Node(r.Context(), "", func(v membss.NodeView) (err error) {
-		found, err = findHosts(v, r)
+	err := s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) (err error) {
+		found, err = findRequestedComponents(v, r)
 		return err
 	})
-	switch no := asRefusal(err); {
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, no.Kind.HTTPStatus(), no.Detail)
+		writeProblemJSON(w, no.Kind.HTTPStatus(), no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
@@ -273,19 +273,19 @@ func (s *server) handleHosts(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// findHosts returns the components in the query, or an error for the first unknown one.
-func findHosts(v membss.NodeView, r *http.Request) ([]membss.Component, error) {
+// findRequestedComponents returns the components in the query, or an error for the first unknown one.
+func findRequestedComponents(v membss.NodeView, r *http.Request) ([]membss.Component, error) {
 	var found []membss.Component
 	asked := false
 	for _, by := range []struct {
 		key, unknown string
 		find         func(string) (membss.Component, bool, error)
 	}{
-		{"name", "Unknown host name", func(n string) (membss.Component, bool, error) { c, ok := v.ByName(n); return c, ok, nil }},
-		{"mac", "Unknown MAC address", func(m string) (membss.Component, bool, error) { c, ok := v.ByMAC(m); return c, ok, nil }},
+		{"name", "Unknown host name", func(n string) (membss.Component, bool, error) { c, ok := v.ComponentByXName(n); return c, ok, nil }},
+		{"mac", "Unknown MAC address", func(m string) (membss.Component, bool, error) { c, ok := v.ComponentByMAC(m); return c, ok, nil }},
 		{"nid", "Unknown NID", func(n string) (membss.Component, bool, error) {
 			nid, err := strconv.ParseInt(n, 0, 64)
-			c, ok := v.ByNID(nid)
+			c, ok := v.ComponentByNID(nid)
 			return c, ok, err
 		}},
 	} {
@@ -311,14 +311,14 @@ func findHosts(v membss.NodeView, r *http.Request) ([]membss.Component, error) {
 	return found, nil
 }
 
-func (s *server) handleDumpState(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleBSSDumpState(w http.ResponseWriter, r *http.Request) {
 	var state struct {
 		Components []membss.Component
 		Params     []membss.BootParams
 	}
 	params, err := s.store.All(r.Context())
 	if err == nil {
-		err = s.store.Node(r.Context(), "", func(v membss.NodeView) error { state.Components = v.Components(); return nil })
+		err = s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) error { state.Components = v.Components(); return nil })
 	}
 	if err != nil {
 		writeInjectedFault(w, err)
@@ -334,8 +334,8 @@ func (s *server) handleDumpState(w http.ResponseWriter, r *http.Request) {
 // errCrashed simulates a crash of the service, which closes the connection without an answer.
 var errCrashed = errors.New("the service crashed")
 
-// handleServiceStatus answers requests for the service's status. As in hms-bss, the words in the path select the content.
-func (s *server) handleServiceStatus(w http.ResponseWriter, r *http.Request) {
+// handleBSSServiceStatus answers requests for the service's status. As in hms-bss, the words in the path select the content.
+func (s *server) handleBSSServiceStatus(w http.ResponseWriter, r *http.Request) {
 	path := strings.ToUpper(r.URL.Path)
 	has := func(word string) bool { return strings.Contains(path, word) || strings.Contains(path, "ALL") }
 	var told struct {
@@ -357,7 +357,7 @@ func (s *server) handleServiceStatus(w http.ResponseWriter, r *http.Request) {
 	if has("HSM") {
 		told.HSM = "connected"
 		// Without an HSM, the real service crashes with a nil pointer.
-		if err := s.store.Node(r.Context(), "", crashesWithoutHSM); errors.Is(err, errCrashed) {
+		if err := s.store.WithNodeView(r.Context(), "", simulateCrashWithoutHSM); errors.Is(err, errCrashed) {
 			dropConnection(w)
 			return
 		}
@@ -372,8 +372,8 @@ func (s *server) handleServiceStatus(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(told)
 }
 
-func crashesWithoutHSM(v membss.NodeView) error {
-	if v.FromFile() {
+func simulateCrashWithoutHSM(v membss.NodeView) error {
+	if v.IsInventoryFromFile() {
 		return errCrashed
 	}
 	return nil

@@ -195,7 +195,7 @@ func (s *server) handleListCFSComponents(w http.ResponseWriter, r *http.Request,
 		writeCFSProblem(w, http.StatusBadRequest, title, detail)
 		return
 	}
-	all, err := s.Cluster.Components(r.Context())
+	all, err := s.Cluster.CFSComponents(r.Context())
 	if err != nil {
 		writeInjectedFault(w, err)
 		return

@@ -55,7 +55,7 @@ func TestConfigurationConforms(t *testing.T) {
 				{Status: services.Unconfigured, Enabled: true},
 			} {
 				if want.Desired != desired || want.Errors > 0 {
-					w.SetComponent(xname, want)
+					w.SetCFSComponent(xname, want)
 				}
 				got, err := cfs.Component(t.Context(), xname)
 				require.NoError(t, err)
@@ -113,8 +113,8 @@ func TestCFSVersionIsQueriedOnce(t *testing.T) {
 // TestCFSBodies checks the response bodies against the API document (api/openapi.yaml).
 func TestCFSBodies(t *testing.T) {
 	w := fakes.New(fakes.Layout{Masters: 1, Workers: 3, Release: fakes.CSM16})
-	w.SetComponent("x3000c0s3b0n0", services.Component{Status: services.Configuring, Enabled: true, Desired: "other", Errors: 1})
-	w.SetComponent("x3000c0s4b0n0", services.Component{Status: services.FailedConfig, Desired: desired, Errors: 3})
+	w.SetCFSComponent("x3000c0s3b0n0", services.Component{Status: services.Configuring, Enabled: true, Desired: "other", Errors: 1})
+	w.SetCFSComponent("x3000c0s4b0n0", services.Component{Status: services.FailedConfig, Desired: desired, Errors: 3})
 	h := fakehttp.New(fakehttp.Config{Cluster: w})
 	pending2 := `{"id":"x3000c0s3b0n0","configurationStatus":"pending","desiredConfig":"other","enabled":true,"errorCount":1,"state":[],"tags":{}}`
 	pending3 := `{"id":"x3000c0s3b0n0","configuration_status":"pending","desired_config":"other","enabled":true,"error_count":1,"tags":{}}`

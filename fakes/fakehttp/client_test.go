@@ -79,7 +79,7 @@ func TestSeparateClientsLoseNoUpdate(t *testing.T) {
 					wg.Go(func() {
 						time.Sleep(begin)
 						err := bss.Update(t.Context(), client(), bss.Global, func(e *bss.Entry) error {
-							return bss.SetMeta(e, fmt.Sprintf("key-%d", i), true)
+							return bss.SetMetaData(e, fmt.Sprintf("key-%d", i), true)
 						})
 						if err != nil {
 							t.Error(err)
@@ -124,14 +124,14 @@ func TestDisarmBesidePhoneHome(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					w := fakes.New(layout)
 					client := bssClientFactories(w)[face]()
-					require.NoError(t, bss.Arm(t.Context(), client, xname))
+					require.NoError(t, bss.ArmDiskWipe(t.Context(), client, xname))
 					boot(t, w)
 					time.Sleep(4*time.Second - early)
-					require.NoError(t, bss.Disarm(t.Context(), client, xname))
+					require.NoError(t, bss.DisarmDiskWipe(t.Context(), client, xname))
 					time.Sleep(time.Minute)
 					e, err := client.Get(t.Context(), xname)
 					require.NoError(t, err)
-					require.False(t, bss.IsArmed(e))
+					require.False(t, bss.IsDiskWipeArmed(e))
 				})
 			})
 		}

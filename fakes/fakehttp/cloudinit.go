@@ -31,13 +31,13 @@ var errNoKey = &membss.Error{Kind: lifecycle.NotFound, Detail: "Not Found"}
 // handleMetaData answers cloud-init, and questions for one key ("Global.first-master-hostname").
 func (s *server) handleMetaData(w http.ResponseWriter, r *http.Request) {
 	var value any
-	err := s.store.Node(r.Context(), "", func(v membss.NodeView) (err error) {
-		value, err = metaDataFor(v, callerIP(r), r.URL.Query()["key"])
+	err := s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) (err error) {
+		value, err = metaDataForIP(v, callerIP(r), r.URL.Query()["key"])
 		return err
 	})
-	switch no := asRefusal(err); {
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, http.StatusNotFound, no.Detail)
+		writeProblemJSON(w, http.StatusNotFound, no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:
@@ -46,8 +46,8 @@ func (s *server) handleMetaData(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func metaDataFor(v membss.NodeView, ip string, keys []string) (any, error) {
-	data := map[string]any{"Global": v.Global()}
+func metaDataForIP(v membss.NodeView, ip string, keys []string) (any, error) {
+	data := map[string]any{"Global": v.GlobalMetaData()}
 	var path []string
 	if len(keys) > 0 {
 		path = strings.Split(keys[0], ".")
@@ -55,7 +55,7 @@ func metaDataFor(v membss.NodeView, ip string, keys []string) (any, error) {
 	if len(path) == 0 || path[0] != "Global" {
 		own, _ := cloudInitDataForIP(v, ip)
 		role, _ := own.MetaData["shasta-role"].(string)
-		merged := deepMerge(v.Lookup(role).CloudInit.MetaData, own.MetaData)
+		merged := deepMerge(v.FirstBootData(role).CloudInit.MetaData, own.MetaData)
 		merged["Global"] = data["Global"]
 		data = merged
 	}
@@ -74,13 +74,13 @@ func metaDataFor(v membss.NodeView, ip string, keys []string) (any, error) {
 // cloudInitDataForIP returns the cloud-init data of the calling node, with the service's additions to the meta-data. An unknown caller
 // gets the data of "Default".
 func cloudInitDataForIP(v membss.NodeView, ip string) (membss.CloudInit, string) {
-	xname, known := v.XName(ip)
-	comp, found := v.ByName(xname)
-	data := v.Lookup(xname, comp.Role, "Default").CloudInit
+	xname, known := v.XNameByIP(ip)
+	comp, found := v.ComponentByXName(xname)
+	data := v.FirstBootData(xname, comp.Role, "Default").CloudInit
 	if data.MetaData == nil {
 		data.MetaData = map[string]any{}
 	}
-	data.MetaData["instance-id"] = v.InstanceID(xname)
+	data.MetaData["instance-id"] = v.NewInstanceID(xname)
 	if !known || !found {
 		return data, xname
 	}
@@ -110,10 +110,10 @@ func deepMerge(under, over map[string]any) map[string]any {
 // handleUserData answers cloud-init with #cloud-config.
 func (s *server) handleUserData(w http.ResponseWriter, r *http.Request) {
 	var text string
-	err := s.store.Node(r.Context(), "", func(v membss.NodeView) error {
+	err := s.store.WithNodeView(r.Context(), "", func(v membss.NodeView) error {
 		own, xname := cloudInitDataForIP(v, callerIP(r))
 		role, _ := own.MetaData["shasta-role"].(string)
-		merged := deepMerge(v.Lookup(role).CloudInit.UserData, own.UserData)
+		merged := deepMerge(v.FirstBootData(role).CloudInit.UserData, own.UserData)
 		if name := own.MetaData["local-hostname"]; merged["local-hostname"] == nil && name != nil {
 			merged["local-hostname"] = name
 		}
@@ -135,13 +135,13 @@ func (s *server) handleUserData(w http.ResponseWriter, r *http.Request) {
 func (s *server) handlePhoneHome(w http.ResponseWriter, r *http.Request) {
 	var said membss.PhoneHome
 	if json.NewDecoder(r.Body).Decode(&said) != nil {
-		writeProblem(w, http.StatusBadRequest, "Bad Request")
+		writeProblemJSON(w, http.StatusBadRequest, "Bad Request")
 		return
 	}
 	stored, err := s.store.PhoneHome(r.Context(), callerIP(r), said, s.runBeforeStoreHook)
-	switch no := asRefusal(err); {
+	switch no := asBSSError(err); {
 	case no != nil:
-		writeProblem(w, http.StatusNotFound, no.Detail)
+		writeProblemJSON(w, http.StatusNotFound, no.Detail)
 	case err != nil:
 		writeInjectedFault(w, err)
 	default:

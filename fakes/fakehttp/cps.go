@@ -45,7 +45,7 @@ var cpsContainers = [...]string{"cray-cps-cm", "cray-cps-pm", "istio-proxy"}
 
 // handleGetCPSDeployment serves GET /deployment[?nodes=a,b].
 func (s *server) handleGetCPSDeployment(w http.ResponseWriter, r *http.Request) {
-	all, err := s.Cluster.ProjectorHosts(r.Context(), splitNodes(r.URL.Query()["nodes"])...)
+	all, err := s.Cluster.ListCPSWorkers(r.Context(), parseNodesQuery(r.URL.Query()["nodes"])...)
 	if err != nil {
 		s.writeCPSError(w, err)
 		return
@@ -68,8 +68,8 @@ func cpsContainerStatuses(host services.Projector) []any {
 	return list
 }
 
-// splitNodes parses both forms of a list in a query: nodes=a,b and nodes=a&nodes=b.
-func splitNodes(values []string) []string {
+// parseNodesQuery parses both forms of a list in a query: nodes=a,b and nodes=a&nodes=b.
+func parseNodesQuery(values []string) []string {
 	var nodes []string
 	for _, node := range strings.Split(strings.Join(values, ","), ",") {
 		if node != "" {

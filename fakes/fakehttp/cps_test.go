@@ -58,7 +58,7 @@ func TestProjectionConforms(t *testing.T) {
 				require.Equal(t, "ncn-w001 running\nncn-w003 waiting\n", states())
 				time.Sleep(10 * time.Second)
 				require.Equal(t, "ncn-w003 running\n", states("ncn-w003", "ncn-w002"))
-				w.SetProjector("ncn-w002", "terminated")
+				w.SetCPSPodState("ncn-w002", "terminated")
 				require.Equal(t, "ncn-w002 terminated\n", states("ncn-w002"))
 
 				for _, node := range []string{"ncn-m001", "ncn-w009"} {

@@ -37,7 +37,7 @@ func newComputeSite(tb fakes.TB) (*fakes.Cluster, crustest.Site) {
 	for _, label := range []string{"empty", "upgrading", "failed"} {
 		c.CreateGroup(label)
 	}
-	c.CreateTemplate("cos", "all")
+	c.CreateBOSTemplate("cos", "all")
 	return w, crustest.Site{Nodes: c.Nodes(), Group: "empty", Template: "cos", PollInterval: time.Second, Timeout: time.Hour}
 }
 
@@ -64,14 +64,14 @@ func TestSessionOverTheWire(t *testing.T) {
 		s := crusTransportVariants(w)["wire"]
 		s.Spec = crus.Spec{StartingLabel: "all", UpgradingLabel: "upgrading", FailedLabel: "failed", UpgradeStepSize: 2, UpgradeTemplateID: "cos", WorkloadManagerType: "slurm"}
 		c := w.Compute()
-		c.KeepBusy(10 * time.Minute)
+		c.KeepAllNodesBusy(10 * time.Minute)
 		c.SetBootFault(site.Nodes[1], memcompute.NotConfigured)
 		w.LoseReply(fakes.Match{Op: fakes.BOSStart})
 		w.LoseReply(fakes.Match{Op: fakes.GroupChange, Count: 3})
 		w.LoseReply(fakes.Exec.Command(slurm.Update).Times(2))
 		w.Fail(fakes.Exec.Command(slurm.Show).After(5).Times(9), lifecycle.Unavailable)
 		require.ErrorAs(t, crus.Run(t.Context(), s, lifecycle.WithJournal(w.Journal())), new(*crus.NodesError))
-		require.Equal(t, site.Nodes[1:2], c.Group("failed"))
+		require.Equal(t, site.Nodes[1:2], c.GroupMembers("failed"))
 		require.Equal(t, 2, c.BootSessionCount())
 		for _, x := range site.Nodes {
 			require.Equal(t, 1, c.BootCount(x), x)

@@ -26,7 +26,7 @@ func NewGossHandler(c *fakes.Cluster) http.Handler {
 			host = r.Host
 		}
 		node, ok := strings.CutSuffix(host, ".hmn")
-		if want := healthPort(c.Release(), r.PathValue("suite")); !ok || want != "" && port != "" && port != want {
+		if want := gossHealthCheckPort(c.Release(), r.PathValue("suite")); !ok || want != "" && port != "" && port != want {
 			http.NotFound(w, r)
 			return
 		}
@@ -35,8 +35,8 @@ func NewGossHandler(c *fakes.Cluster) http.Handler {
 	return mux
 }
 
-// healthPort returns the port of a role's health checks, or "" for another suite.
-func healthPort(release fakes.Release, suite string) string {
+// gossHealthCheckPort returns the port of a role's health checks, or "" for another suite.
+func gossHealthCheckPort(release fakes.Release, suite string) string {
 	port := map[string]string{
 		"ncn-healthcheck-master": "8994", "ncn-healthcheck-worker": "9000", "ncn-healthcheck-storage": "9001",
 	}[suite]
@@ -54,7 +54,7 @@ func routeGoss(mux *http.ServeMux, c *fakes.Cluster) {
 
 // serveGoss ignores the method, like goss.
 func serveGoss(w http.ResponseWriter, r *http.Request, c *fakes.Cluster, node string) {
-	text, passed, err := c.ServeGoss(r.Context(), node, r.PathValue("suite"))
+	text, passed, err := c.GossServerResponse(r.Context(), node, r.PathValue("suite"))
 	switch {
 	case lifecycle.KindOf(err) == lifecycle.NotFound:
 		http.NotFound(w, r)

@@ -56,9 +56,9 @@ func TestGossConforms(t *testing.T) {
 					return titles
 				}
 				require.Empty(t, failed())
-				w.FailTest("ncn-w001", "disk-space")
-				w.FailTest("ncn-m001", "clock-skew") // another node's
-				w.HealTest("ncn-w001", "disk-space", time.Minute)
+				w.FailGossTest("ncn-w001", "disk-space")
+				w.FailGossTest("ncn-m001", "clock-skew") // another node's
+				w.HealGossTest("ncn-w001", "disk-space", time.Minute)
 				require.Equal(t, []string{"disk-space: Command: disk-space: exit-status: Expected 1 to equal 0"}, failed())
 				time.Sleep(time.Minute)
 				require.Empty(t, failed())
@@ -75,10 +75,10 @@ func TestGossConforms(t *testing.T) {
 					require.Error(t, err)
 				}
 
-				w.CacheTestResults("ncn-w001")
+				w.CacheGossResults("ncn-w001")
 				require.Empty(t, failed())
 				time.Sleep(5 * time.Second)
-				w.FailTest("ncn-w001", "disk-space")
+				w.FailGossTest("ncn-w001", "disk-space")
 				a, err := goss.Check(t.Context(), node, suite)
 				require.NoError(t, err)
 				require.True(t, a.Started.Before(a.Requested), "it is from a cache")
@@ -118,7 +118,7 @@ func TestValidateConforms(t *testing.T) {
 	for _, face := range gossClientFactories() {
 		synctest.Test(t, func(t *testing.T) {
 			w := fakes.NewCluster(t, fakes.Layout{Workers: 1})
-			w.FailTest("ncn-w001", "disk-space")
+			w.FailGossTest("ncn-w001", "disk-space")
 			site := w.Site()
 			site.Checks = face(w)
 			var report *ncn.Report
@@ -164,7 +164,7 @@ func TestGossOnTheWire(t *testing.T) {
 			require.Equal(t, "application/json", media)
 		}
 	}
-	w.FailTest("ncn-w001", "a test of my own")
+	w.FailGossTest("ncn-w001", "a test of my own")
 	status, media := ask("GET", "/goss/ncn-w001/ncn-smoke-tests")
 	require.Equal(t, 503, status)
 	require.Equal(t, "application/json", media)

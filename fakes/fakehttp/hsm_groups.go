@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// routeGroups serves groups and their members, and the NIDs of compute nodes (Cray-HPE/hms-smd, version 2 of its API).
-func (s *server) routeGroups(mux *http.ServeMux) {
+// routeHSMGroups serves groups and their members, and the NIDs of compute nodes (Cray-HPE/hms-smd, version 2 of its API).
+func (s *server) routeHSMGroups(mux *http.ServeMux) {
 	mux.HandleFunc("POST /hsm/v2/groups", s.handleCreateGroup)
 	mux.HandleFunc("GET /hsm/v2/groups/{label}/members", s.handleListGroupMembers)
 	mux.HandleFunc("POST /hsm/v2/groups/{label}/members", s.handleAddGroupMember)
@@ -20,7 +20,7 @@ func (s *server) routeGroups(mux *http.ServeMux) {
 func writeGroupError(w http.ResponseWriter, err error) {
 	switch kind := lifecycle.KindOf(err); kind {
 	case lifecycle.NotFound, lifecycle.Conflict:
-		writeProblem(w, kind.HTTPStatus(), causeMessage(err))
+		writeProblemJSON(w, kind.HTTPStatus(), causeMessage(err))
 	default:
 		writeInjectedFault(w, err)
 	}
@@ -44,11 +44,11 @@ func (s *server) handleCreateGroup(w http.ResponseWriter, r *http.Request) {
 		} `json:"members"`
 	}
 	if err := json.NewDecoder(r.Body).Decode(&group); err != nil || group.Label == "" {
-		writeProblem(w, http.StatusBadRequest, "Invalid group label.")
+		writeProblemJSON(w, http.StatusBadRequest, "Invalid group label.")
 		return
 	}
 	if _, err := s.Cluster.Groups().Members(r.Context(), group.Label); err == nil {
-		writeProblem(w, http.StatusConflict, "operation would conflict with an existing group that has the same label.")
+		writeProblemJSON(w, http.StatusConflict, "operation would conflict with an existing group that has the same label.")
 		return
 	}
 	s.Cluster.Compute().CreateGroup(group.Label, group.Members.IDs...)
@@ -69,15 +69,15 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 		ID string `json:"id"`
 	}
 	if err := json.NewDecoder(r.Body).Decode(&member); err != nil {
-		writeProblem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
+		writeProblemJSON(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
 		return
 	}
 	if !hsmXName.MatchString(member.ID) {
-		writeProblem(w, http.StatusBadRequest, "invalid xname ID")
+		writeProblemJSON(w, http.StatusBadRequest, "invalid xname ID")
 		return
 	}
 	label := r.PathValue("label")
-	if err := s.Cluster.ComputeStore().ChangeGroup(r.Context(), label, member.ID, true); err != nil {
+	if err := s.Cluster.ComputeStore().SetGroupMembership(r.Context(), label, member.ID, true); err != nil {
 		writeGroupError(w, err)
 		return
 	}
@@ -85,7 +85,7 @@ func (s *server) handleAddGroupMember(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *server) handleRemoveGroupMember(w http.ResponseWriter, r *http.Request) {
-	if err := s.Cluster.ComputeStore().ChangeGroup(r.Context(), r.PathValue("label"), r.PathValue("xname"), false); err != nil {
+	if err := s.Cluster.ComputeStore().SetGroupMembership(r.Context(), r.PathValue("label"), r.PathValue("xname"), false); err != nil {
 		writeGroupError(w, err)
 		return
 	}

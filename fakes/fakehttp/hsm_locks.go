@@ -12,11 +12,11 @@ import (
 // 2 of its API). Components are selected by their IDs only.
 func (s *server) routeHSM(mux *http.ServeMux) {
 	mux.HandleFunc("POST /hsm/v2/locks/status", s.handleLockStatus)
-	mux.HandleFunc("POST /hsm/v2/locks/lock", s.newLockHandler(true))
-	mux.HandleFunc("POST /hsm/v2/locks/unlock", s.newLockHandler(false))
+	mux.HandleFunc("POST /hsm/v2/locks/lock", s.newLockOrUnlockHandler(true))
+	mux.HandleFunc("POST /hsm/v2/locks/unlock", s.newLockOrUnlockHandler(false))
 	mux.HandleFunc("POST /hsm/v2/locks/service/reservations/check", s.handleCheckReservations)
 	mux.HandleFunc("GET /hsm/v2/Inventory/EthernetInterfaces", s.handleListEthernetInterfaces)
-	s.routeGroups(mux)
+	s.routeHSMGroups(mux)
 }
 
 // hsmXName matches the BMCs of nodes, and nodes.
@@ -30,26 +30,26 @@ func readComponentIDs(w http.ResponseWriter, r *http.Request) (ids []string, ok 
 		ProcessingModel string
 	}
 	if err := json.NewDecoder(r.Body).Decode(&filter); err != nil {
-		writeProblem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
+		writeProblemJSON(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
 		return nil, false
 	}
 	switch filter.ProcessingModel {
 	case "", "rigid":
 	case "flexible":
-		writeProblem(w, http.StatusBadRequest, "fakehttp does not imitate the processing model flexible")
+		writeProblemJSON(w, http.StatusBadRequest, "fakehttp does not imitate the processing model flexible")
 		return nil, false
 	default:
-		writeProblem(w, http.StatusBadRequest, "Invalid Processing Model")
+		writeProblemJSON(w, http.StatusBadRequest, "Invalid Processing Model")
 		return nil, false
 	}
 	for _, id := range filter.ComponentIDs {
 		if !hsmXName.MatchString(id) {
-			writeProblem(w, http.StatusBadRequest, "Argument was not a valid xname ID")
+			writeProblemJSON(w, http.StatusBadRequest, "Argument was not a valid xname ID")
 			return nil, false
 		}
 	}
 	if len(filter.ComponentIDs) == 0 {
-		writeProblem(w, http.StatusBadRequest, "fakehttp does not imitate filters other than ComponentIDs")
+		writeProblemJSON(w, http.StatusBadRequest, "fakehttp does not imitate filters other than ComponentIDs")
 		return nil, false
 	}
 	return filter.ComponentIDs, true
@@ -68,7 +68,7 @@ func (s *server) handleLockStatus(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if len(all) == 0 {
-		writeProblem(w, http.StatusBadRequest, "Component not found")
+		writeProblemJSON(w, http.StatusBadRequest, "Component not found")
 		return
 	}
 	type component struct {
@@ -111,7 +111,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request) {
 	var body struct{ DeputyKeys []struct{ ID, Key string } }
 	if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
-		writeProblem(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
+		writeProblemJSON(w, http.StatusInternalServerError, "error decoding JSON "+err.Error())
 		return
 	}
 	type success struct {
@@ -131,7 +131,7 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 			writeInjectedFault(w, err)
 			return
 		case k.Key == "":
-			writeProblem(w, http.StatusBadRequest, "Deputy Key required for operation")
+			writeProblemJSON(w, http.StatusBadRequest, "Deputy Key required for operation")
 			return
 		case l.OwnReservation:
 			answer.Success = append(answer.Success, success{k.ID, k.Key, formatRFC3339(l.Since), formatRFC3339(l.Until)})
@@ -140,14 +140,14 @@ func (s *server) handleCheckReservations(w http.ResponseWriter, r *http.Request)
 		}
 	}
 	if len(body.DeputyKeys) == 0 {
-		writeProblem(w, http.StatusBadRequest, "Deputy Key required for operation")
+		writeProblemJSON(w, http.StatusBadRequest, "Deputy Key required for operation")
 		return
 	}
 	writeJSON(w, answer)
 }
 
-// newLockHandler serves POST /locks/lock and /locks/unlock, in the processing model rigid: all or nothing.
-func (s *server) newLockHandler(lock bool) http.HandlerFunc {
+// newLockOrUnlockHandler serves POST /locks/lock and /locks/unlock, in the processing model rigid: all or nothing.
+func (s *server) newLockOrUnlockHandler(lock bool) http.HandlerFunc {
 	change, already := func(id string) { s.Cluster.LockBMC(id, "", "") }, "Component is Locked"
 	if !lock {
 		change, already = s.Cluster.UnlockBMC, "Component is Unlocked"
@@ -166,18 +166,18 @@ func (s *server) newLockHandler(lock bool) http.HandlerFunc {
 			l, known := all[id]
 			switch {
 			case !known:
-				writeProblem(w, http.StatusBadRequest, "Component not found")
+				writeProblemJSON(w, http.StatusBadRequest, "Component not found")
 				return
 			case l.Locked == lock:
-				writeProblem(w, http.StatusBadRequest, already)
+				writeProblemJSON(w, http.StatusBadRequest, already)
 				return
 			case l.Disabled:
-				writeProblem(w, http.StatusBadRequest, "Component reservations are disabled")
+				writeProblemJSON(w, http.StatusBadRequest, "Component reservations are disabled")
 				return
 			}
 		}
 		if slices.ContainsFunc(ids, func(id string) bool { return all[id].Reserved }) {
-			writeProblem(w, http.StatusBadRequest, "Component is Reserved")
+			writeProblemJSON(w, http.StatusBadRequest, "Component is Reserved")
 			return
 		}
 		for _, id := range ids {

@@ -54,7 +54,7 @@ func TestLocksConform(t *testing.T) {
 				bmc := power.BMC{Name: "x3000c0s2b0", Host: "10.1.0.2"}
 				sees := func(want power.Lock, deputyKeys ...string) {
 					t.Helper()
-					got, err := face(w, deputyKeys...).Locked(t.Context(), bmc)
+					got, err := face(w, deputyKeys...).LookupLock(t.Context(), bmc)
 					require.NoError(t, err)
 					require.Empty(t, cmp.Diff(want, got, cmpopts.IgnoreFields(power.Lock{}, "By", "Reason", "Remedy"), cmpopts.EquateApproxTime(time.Second)))
 				}
@@ -84,21 +84,21 @@ func TestLocksConform(t *testing.T) {
 
 				key = w.ReserveBMC("ncn-w001", "us", "", 0)
 				sees(power.Lock{Reserved: true, OwnReservation: true, Since: time.Now()}, key)
-				w.ReleaseBMC("ncn-w001")
+				w.ReleaseBMCReservation("ncn-w001")
 				sees(power.Lock{}, key)
 				key = w.ReserveBMC("ncn-w001", "us", "", 0)
-				w.DisableBMC("ncn-w001")
+				w.DisableBMCReservations("ncn-w001")
 				sees(power.Lock{Disabled: true}, key)
-				w.RepairBMC("ncn-w001")
+				w.EnableBMCReservations("ncn-w001")
 				sees(power.Lock{}, key)
 
 				w.Fail(fakes.HSMLocks.On("ncn-w003").Times(1000), lifecycle.Unavailable)
-				_, err := face(w).Locked(t.Context(), power.BMC{Name: "x3000c0s4b0", Host: "10.1.0.4"})
+				_, err := face(w).LookupLock(t.Context(), power.BMC{Name: "x3000c0s4b0", Host: "10.1.0.4"})
 				require.ErrorIs(t, err, lifecycle.Unavailable)
-				w.UnlistBMC("ncn-w001")
-				_, err = face(w).Locked(t.Context(), bmc)
+				w.RemoveNodeFromHSM("ncn-w001")
+				_, err = face(w).LookupLock(t.Context(), bmc)
 				require.ErrorIs(t, err, lifecycle.NotFound)
-				_, err = face(w).Locked(t.Context(), power.BMC{Host: "10.1.0.2"})
+				_, err = face(w).LookupLock(t.Context(), power.BMC{Host: "10.1.0.2"})
 				require.ErrorIs(t, err, lifecycle.Invalid)
 			})
 		})
@@ -198,7 +198,7 @@ func TestLocksAnswers(t *testing.T) {
 	w.LockBMC("ncn-w001", "", "")
 	status, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, detail(400, "Component is Reserved"), fmt.Sprintf("%d %s", status, text), "a reservation holds the lock")
-	w.DisableBMC("ncn-w001")
+	w.DisableBMCReservations("ncn-w001")
 	status, text = sendRequest(h, http.MethodPost, "/apis/smd/hsm/v2/locks/unlock", `{"ComponentIDs":["x3000c0s1b0"]}`)
 	require.Equal(t, detail(400, "Component reservations are disabled"), fmt.Sprintf("%d %s", status, text))
 

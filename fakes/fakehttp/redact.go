@@ -36,7 +36,7 @@ func redactBody(contentType string, body []byte) string {
 	if dec.Decode(&v) != nil || dec.More() {
 		return unparsedBodyPlaceholder(body)
 	}
-	if !redactValue(v) {
+	if !redactSecretsInPlace(v) {
 		return string(body)
 	}
 	text, _ := json.Marshal(v) // it came from JSON
@@ -47,20 +47,20 @@ func unparsedBodyPlaceholder(body []byte) string {
 	return fmt.Sprintf("[%d bytes that cannot be parsed]", len(body))
 }
 
-// redactValue replaces secrets in place, and reports whether there were any.
-func redactValue(v any) (found bool) {
+// redactSecretsInPlace replaces secrets in place, and reports whether there were any.
+func redactSecretsInPlace(v any) (found bool) {
 	switch v := v.(type) {
 	case map[string]any:
 		for key, member := range v {
 			if secretKey.MatchString(key) {
 				v[key], found = redacted, true
 			} else {
-				found = redactValue(member) || found
+				found = redactSecretsInPlace(member) || found
 			}
 		}
 	case []any:
 		for _, element := range v {
-			found = redactValue(element) || found
+			found = redactSecretsInPlace(element) || found
 		}
 	}
 	return found

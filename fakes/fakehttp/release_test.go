@@ -51,7 +51,7 @@ func TestDesiredConfigurationIsSetInEachVersion(t *testing.T) {
 		cfs := csm.NewCFS(csm.Config{Gateway: server.URL, HTTP: server.Client()})
 		require.ErrorIs(t, cfs.CheckConfiguration(t.Context(), "next"), lifecycle.NotFound)
 		require.ErrorIs(t, cfs.CheckConfiguration(t.Context(), "../components"), lifecycle.Invalid)
-		w.AddConfiguration("next")
+		w.AddCFSConfiguration("next")
 		require.NoError(t, cfs.CheckConfiguration(t.Context(), "next"))
 
 		require.NoError(t, cfs.SetDesired(t.Context(), xname, "next", false))

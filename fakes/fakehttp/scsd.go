@@ -17,23 +17,23 @@ func (s *server) handleBMCCredentials(w http.ResponseWriter, r *http.Request) {
 	query := r.URL.Query()
 	list := query.Get("targets")
 	if list == "" {
-		writeProblem(w, http.StatusBadRequest, "ERROR: URL query parameter is empty.") // the real service returns all BMCs
+		writeProblemJSON(w, http.StatusBadRequest, "ERROR: URL query parameter is empty.") // the real service returns all BMCs
 		return
 	}
 	if kind := query.Get("type"); kind != "" && kind != "NodeBMC" {
-		writeProblem(w, http.StatusBadRequest, "ERROR: URL query parameter 'type' is invalid component type.")
+		writeProblemJSON(w, http.StatusBadRequest, "ERROR: URL query parameter 'type' is invalid component type.")
 		return
 	}
 	xnames := strings.Split(list, ",")
 	for _, xname := range xnames {
 		if !componentXName.MatchString(xname) {
-			writeProblem(w, http.StatusInternalServerError, "ERROR: Invalid Xnames: "+xname+".")
+			writeProblemJSON(w, http.StatusInternalServerError, "ERROR: Invalid Xnames: "+xname+".")
 			return
 		}
 	}
 	known, err := s.Cluster.ComponentLocks(r.Context(), xnames)
 	if err != nil {
-		writeProblem(w, http.StatusInternalServerError, "ERROR: problem getting component info from HSM.")
+		writeProblemJSON(w, http.StatusInternalServerError, "ERROR: problem getting component info from HSM.")
 		return
 	}
 	type target struct {

@@ -83,7 +83,7 @@ func New(cfg Config) http.Handler {
 	cfg.TokenTTL = cmp.Or(cfg.TokenTTL, 5*time.Minute)
 	if cfg.Cluster == nil {
 		return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			writeProblem(w, http.StatusInternalServerError, "fakehttp.Config has no Cluster")
+			writeProblemJSON(w, http.StatusInternalServerError, "fakehttp.Config has no Cluster")
 		})
 	}
 	s := &server{Config: cfg, store: cfg.Cluster.BootStore(), tokens: map[string]time.Time{}, vaultTokens: map[string]time.Time{}}
@@ -128,7 +128,7 @@ func (s *server) withEventReporting(next http.Handler) http.Handler {
 		event := Event{Time: time.Now(), Method: r.Method, Path: r.URL.RequestURI()}
 		body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
 		if err != nil {
-			writeProblem(w, http.StatusBadRequest, "Bad Request: "+err.Error())
+			writeProblemJSON(w, http.StatusBadRequest, "Bad Request: "+err.Error())
 			return
 		}
 		r.Body = io.NopCloser(bytes.NewReader(body))
@@ -163,8 +163,8 @@ func (w *statusWriter) Write(b []byte) (int, error) {
 // Unwrap gives http.ResponseController access to the underlying writer.
 func (w *statusWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
-// writeProblem answers with an error in the form of the HMS services (RFC 9457).
-func writeProblem(w http.ResponseWriter, status int, detail string) {
+// writeProblemJSON answers with an error in the form of the HMS services (RFC 9457).
+func writeProblemJSON(w http.ResponseWriter, status int, detail string) {
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.WriteHeader(status)
 	_ = json.NewEncoder(w).Encode(struct {
@@ -178,11 +178,11 @@ func writeProblem(w http.ResponseWriter, status int, detail string) {
 // writeMethodNotAllowed answers a request with an unsupported method.
 func writeMethodNotAllowed(w http.ResponseWriter, allow string) {
 	w.Header().Set("Allow", allow)
-	writeProblem(w, http.StatusMethodNotAllowed, "allow "+allow)
+	writeProblemJSON(w, http.StatusMethodNotAllowed, "allow "+allow)
 }
 
-// asRefusal returns err as a [membss.Error], or nil for other errors.
-func asRefusal(err error) *membss.Error {
+// asBSSError returns err as a [membss.Error], or nil for other errors.
+func asBSSError(err error) *membss.Error {
 	var r *membss.Error
 	errors.As(err, &r)
 	return r
@@ -194,9 +194,9 @@ func writeInjectedFault(w http.ResponseWriter, err error) {
 	case lifecycle.Unknown, lifecycle.Canceled, lifecycle.Timeout:
 		dropConnection(w)
 	case lifecycle.Unavailable:
-		writeProblem(w, http.StatusServiceUnavailable, err.Error())
+		writeProblemJSON(w, http.StatusServiceUnavailable, err.Error())
 	default:
-		writeProblem(w, kind.HTTPStatus(), err.Error())
+		writeProblemJSON(w, kind.HTTPStatus(), err.Error())
 	}
 }
 

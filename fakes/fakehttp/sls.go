@@ -18,19 +18,19 @@ func (s *server) routeSLS(mux *http.ServeMux) {
 	mux.HandleFunc("GET /v1/health", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"Vault":"Not checked","DBConnection":"Ready"}`)
 	})
-	mux.HandleFunc("GET /v1/search/hardware", s.searchHardware)
+	mux.HandleFunc("GET /v1/search/hardware", s.handleSearchSLSHardware)
 	mux.HandleFunc("GET /v1/hardware", func(w http.ResponseWriter, r *http.Request) {
-		s.withHardware(w, r, func(all []fakes.SLSHardware) { writeSLSResponse(w, all) })
+		s.withSLSHardware(w, r, func(all []fakes.SLSHardware) { writeSLSResponse(w, all) })
 	})
-	mux.HandleFunc("GET /v1/hardware/{xname}", s.getHardware)
-	mux.HandleFunc("POST /v1/hardware", s.postHardware)
+	mux.HandleFunc("GET /v1/hardware/{xname}", s.handleGetSLSHardware)
+	mux.HandleFunc("POST /v1/hardware", s.handlePostSLSHardware)
 }
 
 // writeSLSResponse sends v like SLS, as JSON without a newline.
 func writeSLSResponse(w http.ResponseWriter, v any) {
 	text, err := json.Marshal(v)
 	if err != nil {
-		writeProblem(w, http.StatusInternalServerError, "JSON marshal error")
+		writeProblemJSON(w, http.StatusInternalServerError, "JSON marshal error")
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")
@@ -38,9 +38,9 @@ func writeSLSResponse(w http.ResponseWriter, v any) {
 	_, _ = w.Write(text)
 }
 
-// withHardware calls f with the hardware in SLS: the loaded hardware in its original order, or else the cluster's nodes sorted
+// withSLSHardware calls f with the hardware in SLS: the loaded hardware in its original order, or else the cluster's nodes sorted
 // by xname.
-func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]fakes.SLSHardware)) {
+func (s *server) withSLSHardware(w http.ResponseWriter, r *http.Request, f func([]fakes.SLSHardware)) {
 	nodes, err := s.Cluster.Nodes(r.Context())
 	if err != nil {
 		writeInjectedFault(w, err)
@@ -49,25 +49,25 @@ func (s *server) withHardware(w http.ResponseWriter, r *http.Request, f func([]f
 	s.mu.Lock()
 	if !s.slsSet {
 		s.slsSet = true
-		s.sls, s.slsErr = parseSLS(s.SLS)
+		s.sls, s.slsErr = parseSLSHardware(s.SLS)
 		if s.SLS == nil {
 			now := time.Now()
 			for _, n := range nodes {
 				s.sls = append(s.sls, withLastUpdated(s.Cluster.SLSHardwareOf(n), now))
 			}
-			sortHardware(s.sls)
+			sortHardwareByXName(s.sls)
 		}
 	}
 	all, err := slices.Clone(s.sls), s.slsErr
 	s.mu.Unlock()
 	if err != nil {
-		writeProblem(w, http.StatusInternalServerError, "fakehttp.Config.SLS is not valid SLS hardware JSON: "+err.Error())
+		writeProblemJSON(w, http.StatusInternalServerError, "fakehttp.Config.SLS is not valid SLS hardware JSON: "+err.Error())
 		return
 	}
 	f(all)
 }
 
-func parseSLS(text []byte) ([]fakes.SLSHardware, error) {
+func parseSLSHardware(text []byte) ([]fakes.SLSHardware, error) {
 	if text == nil {
 		return nil, nil
 	}
@@ -81,17 +81,17 @@ func withLastUpdated(h fakes.SLSHardware, now time.Time) fakes.SLSHardware {
 	return h
 }
 
-func sortHardware(all []fakes.SLSHardware) {
+func sortHardwareByXName(all []fakes.SLSHardware) {
 	slices.SortFunc(all, func(a, b fakes.SLSHardware) int { return strings.Compare(a.XName, b.XName) })
 }
 
-// searchHardware compares properties as text, so properties that are lists never match (hms-sls, SearchGenericHardware).
-func (s *server) searchHardware(w http.ResponseWriter, r *http.Request) {
+// handleSearchSLSHardware compares properties as text, so properties that are lists never match (hms-sls, SearchGenericHardware).
+func (s *server) handleSearchSLSHardware(w http.ResponseWriter, r *http.Request) {
 	wanted := map[string]string{}
 	for key, values := range r.URL.Query() {
 		property, isProperty := strings.CutPrefix(key, "extra_properties.")
 		if isProperty && property == "" {
-			writeProblem(w, http.StatusBadRequest, "ExtraProperties search did not include the field name. "+
+			writeProblemJSON(w, http.StatusBadRequest, "ExtraProperties search did not include the field name. "+
 				"The ExtraProperties query should be of the form: extra_properties.{fieldname}={value}")
 			return
 		}
@@ -100,10 +100,10 @@ func (s *server) searchHardware(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if len(wanted) == 0 {
-		writeProblem(w, http.StatusBadRequest, "no conditions/properties with which to search")
+		writeProblemJSON(w, http.StatusBadRequest, "no conditions/properties with which to search")
 		return
 	}
-	s.withHardware(w, r, func(all []fakes.SLSHardware) {
+	s.withSLSHardware(w, r, func(all []fakes.SLSHardware) {
 		var found []fakes.SLSHardware
 		for _, h := range all {
 			if hardwareMatches(h, wanted) {
@@ -137,16 +137,16 @@ func hardwareMatches(h fakes.SLSHardware, wanted map[string]string) bool {
 // componentXName matches the xnames from cabinet to node.
 var componentXName = regexp.MustCompile(`^x[0-9]{1,4}(c[0-7](s[0-9]+(b[0-9]+(n[0-9]+)?)?)?)?$`)
 
-func (s *server) getHardware(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleGetSLSHardware(w http.ResponseWriter, r *http.Request) {
 	xname := r.PathValue("xname")
 	if !componentXName.MatchString(xname) {
-		writeProblem(w, http.StatusBadRequest, "invalid xname")
+		writeProblemJSON(w, http.StatusBadRequest, "invalid xname")
 		return
 	}
-	s.withHardware(w, r, func(all []fakes.SLSHardware) {
+	s.withSLSHardware(w, r, func(all []fakes.SLSHardware) {
 		i := slices.IndexFunc(all, func(h fakes.SLSHardware) bool { return h.XName == xname })
 		if i < 0 {
-			writeProblem(w, http.StatusNotFound, "no such component not in DB")
+			writeProblemJSON(w, http.StatusNotFound, "no such component not in DB")
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -154,37 +154,37 @@ func (s *server) getHardware(w http.ResponseWriter, r *http.Request) {
 	})
 }
 
-// postHardware inserts a node.
-func (s *server) postHardware(w http.ResponseWriter, r *http.Request) {
+// handlePostSLSHardware inserts a node.
+func (s *server) handlePostSLSHardware(w http.ResponseWriter, r *http.Request) {
 	var h fakes.SLSHardware
 	switch err := json.NewDecoder(r.Body).Decode(&h); {
 	case err != nil:
-		writeProblem(w, http.StatusBadRequest, "error decoding JSON")
+		writeProblemJSON(w, http.StatusBadRequest, "error decoding JSON")
 		return
 	case h.XName == "":
-		writeProblem(w, http.StatusBadRequest, "missing required Xname field")
+		writeProblemJSON(w, http.StatusBadRequest, "missing required Xname field")
 		return
 	case !nodeXName.MatchString(h.XName):
-		writeProblem(w, http.StatusBadRequest, "invalid Xname field")
+		writeProblemJSON(w, http.StatusBadRequest, "invalid Xname field")
 		return
 	case h.Class == "":
-		writeProblem(w, http.StatusBadRequest, "missing required Class field")
+		writeProblemJSON(w, http.StatusBadRequest, "missing required Class field")
 		return
 	case !slices.Contains([]string{"River", "Mountain", "Hill"}, h.Class):
-		writeProblem(w, http.StatusBadRequest, "invalid Class field")
+		writeProblemJSON(w, http.StatusBadRequest, "invalid Class field")
 		return
 	}
 	h.Parent, h.Type, h.TypeString = h.XName[:strings.LastIndexByte(h.XName, 'n')], "comptype_node", "Node"
-	s.withHardware(w, r, func([]fakes.SLSHardware) {
+	s.withSLSHardware(w, r, func([]fakes.SLSHardware) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if slices.ContainsFunc(s.sls, func(old fakes.SLSHardware) bool { return old.XName == h.XName }) {
-			writeProblem(w, http.StatusConflict, "object already exists")
+			writeProblemJSON(w, http.StatusConflict, "object already exists")
 			return
 		}
 		s.sls = append(s.sls, withLastUpdated(h, time.Now()))
 		if s.SLS == nil {
-			sortHardware(s.sls)
+			sortHardwareByXName(s.sls)
 		}
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusCreated)

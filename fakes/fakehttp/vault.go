@@ -15,7 +15,7 @@ import (
 // credentials at secret/hms-creds. Vault is not behind the gateway.
 func (s *server) routeVault(mux *http.ServeMux) {
 	mux.HandleFunc("/v1/auth/kubernetes/login", s.handleVaultLogin)
-	mux.HandleFunc("GET /v1/secret/hms-creds/{xname}", s.handleVaultRead)
+	mux.HandleFunc("GET /v1/secret/hms-creds/{xname}", s.handleVaultBMCCredential)
 }
 
 // writeVaultError answers with an error in the form of Vault.
@@ -72,9 +72,9 @@ func (s *server) handleVaultLogin(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// handleVaultRead serves GET /v1/secret/hms-creds/{xname}. For an unknown token, Vault sends the same answer as for a token without
+// handleVaultBMCCredential serves GET /v1/secret/hms-creds/{xname}. For an unknown token, Vault sends the same answer as for a token without
 // permission.
-func (s *server) handleVaultRead(w http.ResponseWriter, r *http.Request) {
+func (s *server) handleVaultBMCCredential(w http.ResponseWriter, r *http.Request) {
 	s.mu.Lock()
 	expires, ok := s.vaultTokens[r.Header.Get("X-Vault-Token")]
 	s.mu.Unlock()

@@ -21,7 +21,7 @@ func (h *Handler) servedResources() []memkube.APIResource {
 // handleAccessReview answers whether the user may do something (kubectl auth can-i).
 func (h *Handler) handleAccessReview(w http.ResponseWriter, q *request) error {
 	if q.verb != "create" {
-		return notSupported(q)
+		return methodNotSupportedError(q)
 	}
 	var review authorizationv1.SelfSubjectAccessReview
 	if err := q.decodeBody(&review, authorizationv1.SchemeGroupVersion.WithKind(accessReviewResource.Kind)); err != nil {

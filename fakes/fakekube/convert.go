@@ -25,8 +25,8 @@ func apiVersion(kind memkube.APIResource) string {
 	return kind.Group + "/" + kind.Version
 }
 
-// toMeta converts metadata. grace is the grace period of a deletion, which the API adds to the deletion's timestamp.
-func toMeta(m kube.Meta, grace time.Duration) metav1.ObjectMeta {
+// toAPIObjectMeta converts metadata. grace is the grace period of a deletion, which the API adds to the deletion's timestamp.
+func toAPIObjectMeta(m kube.Meta, grace time.Duration) metav1.ObjectMeta {
 	meta := metav1.ObjectMeta{
 		Namespace: m.Namespace, Name: m.Name, UID: types.UID(m.UID), ResourceVersion: m.Version,
 		Labels: m.Labels, Annotations: m.Annotations, Finalizers: m.Finalizers,
@@ -46,17 +46,17 @@ func toMeta(m kube.Meta, grace time.Duration) metav1.ObjectMeta {
 	return meta
 }
 
-// toNode converts a node. Fields that the cluster does not have get plausible values.
-func toNode(n kube.Node) *corev1.Node {
+// toAPINode converts a node. Fields that the cluster does not have get plausible values.
+func toAPINode(n kube.Node) *corev1.Node {
 	node := &corev1.Node{
 		TypeMeta:   metav1.TypeMeta{Kind: "Node", APIVersion: "v1"},
-		ObjectMeta: toMeta(n.Meta, 0),
+		ObjectMeta: toAPIObjectMeta(n.Meta, 0),
 		Spec:       corev1.NodeSpec{Unschedulable: n.Unschedulable, PodCIDR: fmt.Sprintf("10.32.%d.0/24", hashName(n.Name)%256)},
 		Status: corev1.NodeStatus{
-			Capacity:    nodeResources("64", "528Gi", "200Gi"),
-			Allocatable: nodeResources("63", "510Gi", "180Gi"),
+			Capacity:    newResourceList("64", "528Gi", "200Gi"),
+			Allocatable: newResourceList("63", "510Gi", "180Gi"),
 			Addresses: []corev1.NodeAddress{
-				{Type: corev1.NodeInternalIP, Address: nodeAddress(n.Name)}, {Type: corev1.NodeHostName, Address: n.Name},
+				{Type: corev1.NodeInternalIP, Address: generateNodeIP(n.Name)}, {Type: corev1.NodeHostName, Address: n.Name},
 			},
 			DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: 10250}},
 			NodeInfo: corev1.NodeSystemInfo{
@@ -89,8 +89,8 @@ func toNode(n kube.Node) *corev1.Node {
 	return node
 }
 
-// fromNode copies the fields that the cluster stores from a node that a client wrote.
-func fromNode(node *corev1.Node, n *kube.Node) {
+// copyWritableNodeFields copies the fields that the cluster stores from a node that a client wrote.
+func copyWritableNodeFields(node *corev1.Node, n *kube.Node) {
 	n.Labels, n.Annotations, n.Unschedulable = node.Labels, node.Annotations, node.Spec.Unschedulable
 	n.Taints = nil
 	for _, t := range node.Spec.Taints {
@@ -98,19 +98,19 @@ func fromNode(node *corev1.Node, n *kube.Node) {
 	}
 }
 
-func nodeResources(cpu, memory, disk string) corev1.ResourceList {
+func newResourceList(cpu, memory, disk string) corev1.ResourceList {
 	return corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
 		corev1.ResourceEphemeralStorage: resource.MustParse(disk), corev1.ResourcePods: resource.MustParse("250"),
 	}
 }
 
-// toPod converts a pod. Fields that the cluster does not have get the values of a small service.
-func toPod(p kube.Pod) *corev1.Pod {
+// toAPIPod converts a pod. Fields that the cluster does not have get the values of a small service.
+func toAPIPod(p kube.Pod) *corev1.Pod {
 	grace := int64(p.GracePeriod / time.Second)
 	pod := &corev1.Pod{
 		TypeMeta:   metav1.TypeMeta{Kind: "Pod", APIVersion: "v1"},
-		ObjectMeta: toMeta(p.Meta, p.GracePeriod),
+		ObjectMeta: toAPIObjectMeta(p.Meta, p.GracePeriod),
 		Spec: corev1.PodSpec{
 			NodeName: p.Node, TerminationGracePeriodSeconds: &grace, RestartPolicy: restartPolicy(p),
 			DNSPolicy: corev1.DNSClusterFirst, SchedulerName: corev1.DefaultSchedulerName, ServiceAccountName: "default",
@@ -140,11 +140,11 @@ func toPod(p kube.Pod) *corev1.Pod {
 	}
 	if p.Node != "" {
 		started := metav1.NewTime(p.Created)
-		pod.Status.StartTime, pod.Status.HostIP, pod.Status.PodIP = &started, nodeAddress(p.Node), podAddress(p)
+		pod.Status.StartTime, pod.Status.HostIP, pod.Status.PodIP = &started, generateNodeIP(p.Node), generatePodIP(p)
 		pod.Status.HostIPs, pod.Status.PodIPs = []corev1.HostIP{{IP: pod.Status.HostIP}}, []corev1.PodIP{{IP: pod.Status.PodIP}}
 	}
 	for _, c := range p.Containers {
-		pod.Spec.Containers = append(pod.Spec.Containers, toContainer(p, c))
+		pod.Spec.Containers = append(pod.Spec.Containers, toAPIContainer(p, c))
 		pod.Status.ContainerStatuses = append(pod.Status.ContainerStatuses, toContainerStatus(p, c))
 	}
 	return pod
@@ -158,7 +158,7 @@ func restartPolicy(p kube.Pod) corev1.RestartPolicy {
 	return corev1.RestartPolicyAlways
 }
 
-func toContainer(p kube.Pod, c kube.Container) corev1.Container {
+func toAPIContainer(p kube.Pod, c kube.Container) corev1.Container {
 	container := corev1.Container{
 		Name: c.Name, Image: c.Image, ImagePullPolicy: corev1.PullIfNotPresent,
 		Resources: corev1.ResourceRequirements{Requests: corev1.ResourceList{
@@ -187,13 +187,13 @@ func toContainerStatus(p kube.Pod, c kube.Container) corev1.ContainerStatus {
 	return status
 }
 
-// toBudget converts a disruption budget.
-func toBudget(b kube.Budget) *policyv1.PodDisruptionBudget {
+// toPodDisruptionBudget converts a disruption budget.
+func toPodDisruptionBudget(b kube.Budget) *policyv1.PodDisruptionBudget {
 	budget := &policyv1.PodDisruptionBudget{
 		TypeMeta:   metav1.TypeMeta{Kind: "PodDisruptionBudget", APIVersion: "policy/v1"},
-		ObjectMeta: toMeta(b.Meta, 0),
+		ObjectMeta: toAPIObjectMeta(b.Meta, 0),
 		Spec: policyv1.PodDisruptionBudgetSpec{
-			MinAvailable: parseIntOrString(b.MinAvailable), MaxUnavailable: parseIntOrString(b.MaxUnavailable), Selector: toSelector(b.Selector),
+			MinAvailable: parseIntOrString(b.MinAvailable), MaxUnavailable: parseIntOrString(b.MaxUnavailable), Selector: toLabelSelector(b.Selector),
 		},
 		Status: policyv1.PodDisruptionBudgetStatus{
 			ObservedGeneration: 1, DisruptionsAllowed: int32(b.Allowed), CurrentHealthy: int32(b.Healthy), //nolint:gosec // small
@@ -224,7 +224,7 @@ func parseIntOrString(text string) *intstr.IntOrString {
 	return &v
 }
 
-func toSelector(s *kube.Selector) *metav1.LabelSelector {
+func toLabelSelector(s *kube.Selector) *metav1.LabelSelector {
 	if s == nil {
 		return nil
 	}
@@ -244,13 +244,13 @@ func hashName(name string) uint32 {
 	return h.Sum32()
 }
 
-// nodeAddress returns the generated address of a node in the management network.
-func nodeAddress(node string) string {
+// generateNodeIP returns the generated address of a node in the management network.
+func generateNodeIP(node string) string {
 	n := hashName(node)
 	return fmt.Sprintf("10.252.%d.%d", n>>8%16, 1+n%250)
 }
 
-// podAddress returns the generated address of a pod in its node's range.
-func podAddress(p kube.Pod) string {
+// generatePodIP returns the generated address of a pod in its node's range.
+func generatePodIP(p kube.Pod) string {
 	return fmt.Sprintf("10.32.%d.%d", hashName(p.Node)%256, 1+hashName(cmp.Or(p.UID, p.Namespace+"/"+p.Name))%250)
 }

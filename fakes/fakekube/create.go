@@ -14,14 +14,14 @@ import (
 // handleCreate creates an object, and answers with the manifest.
 func (h *Handler) handleCreate(w http.ResponseWriter, q *request) error {
 	if q.name != "" || q.isDryRun() {
-		return notSupported(q)
+		return methodNotSupportedError(q)
 	}
 	if _, err := checkContentType(q, mediaJSON); err != nil {
 		return err
 	}
 	var object metav1.PartialObjectMetadata
 	if err := json.Unmarshal(q.body, &object); err != nil {
-		return badRequest(err.Error())
+		return badRequestError(err.Error())
 	}
 	q.name = object.Name
 	err := h.store.CreateObject(q.http.Context(), q.objectQuery(), q.body)

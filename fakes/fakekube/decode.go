@@ -33,8 +33,8 @@ func (q *request) decodeBody(into requestBody, want schema.GroupVersionKind) err
 	return nil
 }
 
-// decodeOptions reads DeleteOptions, whose apiVersion may have any value or be missing.
-func (q *request) decodeOptions(into *metav1.DeleteOptions) error {
+// decodeDeleteOptions reads DeleteOptions, whose apiVersion may have any value or be missing.
+func (q *request) decodeDeleteOptions(into *metav1.DeleteOptions) error {
 	const kind = "DeleteOptions"
 	if err := q.unmarshalBody(into, kind); err != nil {
 		return err
@@ -46,7 +46,7 @@ func (q *request) decodeOptions(into *metav1.DeleteOptions) error {
 }
 
 func unknownKindError(got schema.GroupVersionKind) error {
-	return badRequest(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", got.Kind, got.GroupVersion()))
+	return badRequestError(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", got.Kind, got.GroupVersion()))
 }
 
 func (q *request) unmarshalBody(into requestBody, kind string) error {
@@ -60,7 +60,7 @@ func (q *request) unmarshalBody(into requestBody, kind string) error {
 		err = json.Unmarshal(q.body, into)
 	}
 	if err != nil {
-		return badRequest(fmt.Sprintf("%s in version %q cannot be handled as a %s: %v", kind, "v1", kind, err))
+		return badRequestError(fmt.Sprintf("%s in version %q cannot be handled as a %s: %v", kind, "v1", kind, err))
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ import (
 func (h *Handler) handleDelete(w http.ResponseWriter, q *request) error {
 	var options metav1.DeleteOptions
 	if len(q.body) > 0 {
-		if err := q.decodeOptions(&options); err != nil {
+		if err := q.decodeDeleteOptions(&options); err != nil {
 			return err
 		}
 	}
@@ -35,7 +35,7 @@ func (h *Handler) handleDelete(w http.ResponseWriter, q *request) error {
 	dry := q.isDryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
 	deleted := uid
 	if dry || version != "" || uid == "" { // the answer has the object's UID
-		object, err := h.checkPreconditions(q, uid, version)
+		object, err := h.getIfPreconditionsMet(q, uid, version)
 		if err != nil {
 			return err
 		}
@@ -61,22 +61,22 @@ func (h *Handler) deleteFromStore(q *request, uid string, grace *time.Duration) 
 	default:
 		err = h.store.DeletePod(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, grace)
 	}
-	return h.explainConflict(q, uid, err)
+	return h.toPreconditionConflict(q, uid, err)
 }
 
-// explainConflict returns a Conflict as the API server's error for the failed precondition.
-func (h *Handler) explainConflict(q *request, uid string, err error) error {
+// toPreconditionConflict returns a Conflict as the API server's error for the failed precondition.
+func (h *Handler) toPreconditionConflict(q *request, uid string, err error) error {
 	if lifecycle.KindOf(err) != lifecycle.Conflict || uid == "" {
 		return err
 	}
-	if _, told := h.checkPreconditions(q, uid, ""); told != nil {
+	if _, told := h.getIfPreconditionsMet(q, uid, ""); told != nil {
 		return told
 	}
 	return err
 }
 
-// checkPreconditions returns the object, or an error if it does not meet the preconditions of a deletion.
-func (h *Handler) checkPreconditions(q *request, uid, version string) (memkube.AnyObject, error) {
+// getIfPreconditionsMet returns the object, or an error if it does not meet the preconditions of a deletion.
+func (h *Handler) getIfPreconditionsMet(q *request, uid, version string) (memkube.AnyObject, error) {
 	object, err := h.getObject(q)
 	if err != nil {
 		return object, err

@@ -13,9 +13,9 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 )
 
-// servePublicEndpoint answers requests that need no token: for the version and the server's health (ClusterRole system:public-info-viewer).
+// serveHealthAndVersion answers requests that need no token: for the version and the server's health (ClusterRole system:public-info-viewer).
 // It returns false for other requests.
-func (h *Handler) servePublicEndpoint(w http.ResponseWriter, q *request) bool {
+func (h *Handler) serveHealthAndVersion(w http.ResponseWriter, q *request) bool {
 	switch q.http.URL.Path {
 	case "/healthz", "/livez", "/readyz":
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -54,9 +54,9 @@ func (h *Handler) serveDiscovery(w http.ResponseWriter, q *request) bool {
 			}
 		}
 	case parts[0] == "api" && len(parts) == 2:
-		answer = resourceList(served, "", parts[1])
+		answer = apiResourceList(served, "", parts[1])
 	case parts[0] == "apis" && len(parts) == 3:
-		answer = resourceList(served, parts[1], parts[2])
+		answer = apiResourceList(served, parts[1], parts[2])
 	}
 	if answer == nil || answer == (*metav1.APIResourceList)(nil) {
 		return false
@@ -81,8 +81,8 @@ func apiGroups(served []memkube.APIResource) []metav1.APIGroup {
 	return list
 }
 
-// resourceList returns the resources of a group and version; nil when there are none.
-func resourceList(served []memkube.APIResource, group, version string) *metav1.APIResourceList {
+// apiResourceList returns the resources of a group and version; nil when there are none.
+func apiResourceList(served []memkube.APIResource, group, version string) *metav1.APIResourceList {
 	list := &metav1.APIResourceList{TypeMeta: metav1.TypeMeta{Kind: "APIResourceList", APIVersion: "v1"}}
 	for _, r := range served {
 		if r.Group != group || r.Version != version {

@@ -118,19 +118,19 @@ func withResourceVersion(o memkube.AnyObject, version int64) memkube.AnyObject {
 func toAPIObject(o memkube.AnyObject) (any, error) {
 	switch {
 	case o.Node != nil:
-		return toNode(*o.Node), nil
+		return toAPINode(*o.Node), nil
 	case o.Pod != nil:
-		return toPod(*o.Pod), nil
+		return toAPIPod(*o.Pod), nil
 	case o.Budget != nil:
-		return toBudget(*o.Budget), nil
+		return toPodDisruptionBudget(*o.Budget), nil
 	case o.Object != nil:
-		return toObject(*o.Object)
+		return jsonWithCurrentMetadata(*o.Object)
 	}
 	return nil, fmt.Errorf("an object of %s has no content", o.Resource)
 }
 
-// toObject returns the object's JSON with its current metadata.
-func toObject(o kube.Object) (json.RawMessage, error) {
+// jsonWithCurrentMetadata returns the object's JSON with its current metadata.
+func jsonWithCurrentMetadata(o kube.Object) (json.RawMessage, error) {
 	all := map[string]json.RawMessage{}
 	if len(o.JSON) > 0 {
 		if err := json.Unmarshal(o.JSON, &all); err != nil {
@@ -143,7 +143,7 @@ func toObject(o kube.Object) (json.RawMessage, error) {
 			return nil, fmt.Errorf("the metadata of %s/%s is not a JSON object: %w", o.Namespace, o.Name, err)
 		}
 	}
-	fresh, err := json.Marshal(toMeta(o.Meta, 0))
+	fresh, err := json.Marshal(toAPIObjectMeta(o.Meta, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -159,8 +159,8 @@ func toObject(o kube.Object) (json.RawMessage, error) {
 	return json.Marshal(all)
 }
 
-// stringField returns a field of a JSON object, or "".
-func stringField(object json.RawMessage, name string) string {
+// jsonStringField returns a field of a JSON object, or "".
+func jsonStringField(object json.RawMessage, name string) string {
 	var all map[string]json.RawMessage
 	var value string
 	if json.Unmarshal(object, &all) != nil || json.Unmarshal(all[name], &value) != nil {

@@ -18,10 +18,10 @@ func (h *Handler) handleEviction(w http.ResponseWriter, q *request) error {
 		return err
 	}
 	if eviction.Name != q.name {
-		return badRequest(fmt.Sprintf("name in URL does not match name in Eviction object: %s, %s", q.name, eviction.Name))
+		return badRequestError(fmt.Sprintf("name in URL does not match name in Eviction object: %s, %s", q.name, eviction.Name))
 	}
 	if eviction.Namespace != "" && eviction.Namespace != q.namespace {
-		return badRequest("the namespace of the provided object does not match the namespace sent on the request")
+		return badRequestError("the namespace of the provided object does not match the namespace sent on the request")
 	}
 	var options metav1.DeleteOptions
 	if eviction.DeleteOptions != nil {
@@ -29,14 +29,14 @@ func (h *Handler) handleEviction(w http.ResponseWriter, q *request) error {
 	}
 	uid, version := deletePreconditions(options)
 	if version != "" {
-		if _, err := h.checkPreconditions(q, uid, version); err != nil {
+		if _, err := h.getIfPreconditionsMet(q, uid, version); err != nil {
 			return err
 		}
 	}
 	dry := q.isDryRun() || slices.Contains(options.DryRun, metav1.DryRunAll)
 	err := h.store.Evict(q.http.Context(), kube.PodRef{Namespace: q.namespace, Name: q.name, UID: uid}, gracePeriodOf(options), dry)
 	if err != nil {
-		return h.explainConflict(q, uid, err)
+		return h.toPreconditionConflict(q, uid, err)
 	}
 	writeSuccessStatus(w, q, http.StatusCreated, "")
 	return nil

@@ -34,7 +34,7 @@ func MatchesSelectors(kind memkube.APIResource, labels, fields string, o memkube
 
 // ApplyNodePatch applies a patch to a node.
 func ApplyNodePatch(n kube.Node, kind types.PatchType, patch []byte) (kube.Node, error) {
-	err := editNode(&n, func(current []byte) ([]byte, error) { return applyPatch(kind, current, patch) })
+	err := editAndValidateNode(&n, func(current []byte) ([]byte, error) { return applyPatch(kind, current, patch) })
 	return n, err
 }
 

@@ -33,7 +33,7 @@ func (h *Handler) handleGet(w http.ResponseWriter, q *request) error {
 
 // getObject returns the object in the request's path.
 func (h *Handler) getObject(q *request) (memkube.AnyObject, error) {
-	objects, _, err := h.readObjects(q, selection{})
+	objects, _, err := h.readObjects(q, objectSelector{})
 	if err != nil {
 		return memkube.AnyObject{}, err
 	}
@@ -45,7 +45,7 @@ func (h *Handler) getObject(q *request) (memkube.AnyObject, error) {
 
 // readObjects returns the objects for the request from the cluster. readObjects uses s only to narrow the query, so callers must still apply
 // s to the result.
-func (h *Handler) readObjects(q *request, s selection) ([]memkube.AnyObject, int64, error) {
+func (h *Handler) readObjects(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
 	asked := storeQuery(q)
 	host := ""
 	if s.fields != nil {

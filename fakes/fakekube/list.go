@@ -27,7 +27,7 @@ func (h *Handler) handleList(w http.ResponseWriter, q *request) error {
 	if err != nil {
 		return err
 	}
-	chunk, err := h.readChunk(q, s, limit)
+	chunk, err := h.readListPage(q, s, limit)
 	if err != nil {
 		return err
 	}
@@ -59,9 +59,9 @@ type listChunk struct {
 	meta    metav1.ListMeta
 }
 
-// readChunk reads a list, or the rest of one, and returns at most limit objects.
-func (h *Handler) readChunk(q *request, s selection, limit int) (listChunk, error) {
-	read := h.startList
+// readListPage reads a list, or the rest of one, and returns at most limit objects.
+func (h *Handler) readListPage(q *request, s objectSelector, limit int) (listChunk, error) {
+	read := h.listAndCheckVersion
 	token := q.query.Get("continue")
 	if token != "" {
 		read = h.continueList
@@ -86,8 +86,8 @@ func (h *Handler) readChunk(q *request, s selection, limit int) (listChunk, erro
 	return c, nil
 }
 
-// startList reads a list from the beginning, and checks the requested version.
-func (h *Handler) startList(q *request, s selection) ([]memkube.AnyObject, int64, error) {
+// listAndCheckVersion reads a list from the beginning, and checks the requested version.
+func (h *Handler) listAndCheckVersion(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
 	objects, version, err := h.listMatching(q, s)
 	if err != nil {
 		return nil, 0, err
@@ -105,7 +105,7 @@ func (h *Handler) startList(q *request, s selection) ([]memkube.AnyObject, int64
 	return objects, version, nil
 }
 
-func (h *Handler) listMatching(q *request, s selection) ([]memkube.AnyObject, int64, error) {
+func (h *Handler) listMatching(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
 	objects, version, err := h.readObjects(q, s)
 	if err != nil {
 		return nil, 0, err
@@ -115,13 +115,13 @@ func (h *Handler) listMatching(q *request, s selection) ([]memkube.AnyObject, in
 
 // continueList returns the list that a client has read in part. If the list is no longer stored, the error is 410, with a token to
 // read the rest of the current list.
-func (h *Handler) continueList(q *request, s selection) ([]memkube.AnyObject, int64, error) {
+func (h *Handler) continueList(q *request, s objectSelector) ([]memkube.AnyObject, int64, error) {
 	at, err := parseContinueToken(q.query.Get("continue"))
 	if err != nil {
 		return nil, 0, err
 	}
 	if version := q.query.Get("resourceVersion"); version != "" && version != "0" {
-		return nil, 0, badRequest("specifying resource version is not allowed when using continue")
+		return nil, 0, badRequestError("specifying resource version is not allowed when using continue")
 	}
 	if at.version < 0 {
 		return h.listMatching(q, s)
@@ -139,7 +139,7 @@ const expiredContinueMessage = "The provided continue parameter is too old to di
 	"with the provided token results in an inconsistent list - objects that were created, modified, or deleted between the " +
 	"time the first chunk was returned and now may show up in the list."
 
-func (s selection) String() string { return s.labels.String() + ";" + s.fields.String() }
+func (s objectSelector) String() string { return s.labels.String() + ";" + s.fields.String() }
 
 // versionTooLargeError returns the error for a version in the future.
 func versionTooLargeError(asked, current int64) error {
@@ -156,7 +156,7 @@ func parseIntParam(q *request, name string) (int, error) {
 	}
 	n, err := strconv.ParseUint(text, 10, 62)
 	if err != nil {
-		return 0, badRequest(fmt.Sprintf("%s: invalid value %q", name, text))
+		return 0, badRequestError(fmt.Sprintf("%s: invalid value %q", name, text))
 	}
 	return int(n), nil
 }
@@ -200,7 +200,7 @@ func parseContinueToken(token string) (continueToken, error) {
 		err = json.Unmarshal(b, &p)
 	}
 	if err != nil || p.V != "meta.k8s.io/v1" {
-		return continueToken{}, badRequest("continue key is not valid: " + token)
+		return continueToken{}, badRequestError("continue key is not valid: " + token)
 	}
 	return continueToken{p.RV, sortKey{p.Namespace, p.Name}}, nil
 }

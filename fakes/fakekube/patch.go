@@ -21,8 +21,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// handlePatch changes a node by a JSON patch, a merge patch or a strategic merge patch.
-func (h *Handler) handlePatch(w http.ResponseWriter, q *request) error {
+// handleNodePatch changes a node by a JSON patch, a merge patch or a strategic merge patch.
+func (h *Handler) handleNodePatch(w http.ResponseWriter, q *request) error {
 	media, err := checkContentType(q, string(types.JSONPatchType), string(types.MergePatchType), string(types.StrategicMergePatchType))
 	if err != nil {
 		return err
@@ -30,8 +30,8 @@ func (h *Handler) handlePatch(w http.ResponseWriter, q *request) error {
 	return h.applyNodeEdit(w, q, func(current []byte) ([]byte, error) { return applyPatch(types.PatchType(media), current, q.body) })
 }
 
-// handleUpdate replaces a node.
-func (h *Handler) handleUpdate(w http.ResponseWriter, q *request) error {
+// handleNodeUpdate replaces a node.
+func (h *Handler) handleNodeUpdate(w http.ResponseWriter, q *request) error {
 	var node corev1.Node
 	if err := q.decodeBody(&node, corev1.SchemeGroupVersion.WithKind("Node")); err != nil {
 		return err
@@ -47,7 +47,7 @@ func (h *Handler) handleUpdate(w http.ResponseWriter, q *request) error {
 func (h *Handler) applyNodeEdit(w http.ResponseWriter, q *request, edit func([]byte) ([]byte, error)) error {
 	change := func(n *kube.Node) error {
 		was := n.Unschedulable
-		if err := editNode(n, edit); err != nil {
+		if err := editAndValidateNode(n, edit); err != nil {
 			return err
 		}
 		switch {
@@ -68,13 +68,13 @@ func (h *Handler) applyNodeEdit(w http.ResponseWriter, q *request, edit func([]b
 		if err := change(&node); err != nil {
 			return err
 		}
-		return h.writeNode(w, node, false)
+		return h.respondWithNode(w, node, false)
 	}
 	node, err := h.store.UpdateNode(q.http.Context(), q.name, "", change)
 	if err != nil {
 		return err
 	}
-	return h.writeNode(w, node, true)
+	return h.respondWithNode(w, node, true)
 }
 
 // fieldManagerOf returns the client's field manager: the parameter fieldManager, or else the name of the program.
@@ -83,9 +83,9 @@ func fieldManagerOf(r *http.Request) string {
 	return cmp.Or(r.URL.Query().Get("fieldManager"), program, "unknown")
 }
 
-func (h *Handler) writeNode(w http.ResponseWriter, n kube.Node, stored bool) error {
+func (h *Handler) respondWithNode(w http.ResponseWriter, n kube.Node, stored bool) error {
 	if !stored {
-		respondJSON(w, http.StatusOK, toNode(n))
+		respondJSON(w, http.StatusOK, toAPINode(n))
 		return nil
 	}
 	b, err := h.codec.encodeObject(memkube.AnyObject{Version: "v1", Resource: "nodes", Node: &n})
@@ -96,9 +96,9 @@ func (h *Handler) writeNode(w http.ResponseWriter, n kube.Node, stored bool) err
 	return nil
 }
 
-// editNode applies an edit of JSON to a node, and checks the result like the API server.
-func editNode(n *kube.Node, edit func([]byte) ([]byte, error)) error {
-	current, err := json.Marshal(toNode(*n))
+// editAndValidateNode applies an edit of JSON to a node, and checks the result like the API server.
+func editAndValidateNode(n *kube.Node, edit func([]byte) ([]byte, error)) error {
+	current, err := json.Marshal(toAPINode(*n))
 	if err != nil {
 		return err
 	}
@@ -108,26 +108,26 @@ func editNode(n *kube.Node, edit func([]byte) ([]byte, error)) error {
 	}
 	var node corev1.Node
 	if err := json.Unmarshal(edited, &node); err != nil {
-		return badRequest(fmt.Sprintf("Node in version \"v1\" cannot be handled as a Node: %v", err))
+		return badRequestError(fmt.Sprintf("Node in version \"v1\" cannot be handled as a Node: %v", err))
 	}
-	if err := checkIdentity(n.Meta, &node); err != nil {
+	if err := checkSameNodeAndVersion(n.Meta, &node); err != nil {
 		return err
 	}
 	if errs := validateNode(&node); len(errs) > 0 {
 		return apierrors.NewInvalid(schema.GroupKind{Kind: "Node"}, n.Name, errs)
 	}
-	fromNode(&node, n)
+	copyWritableNodeFields(&node, n)
 	return nil
 }
 
-// checkIdentity returns an error if the edited object is another one, or is based on another version.
-func checkIdentity(current kube.Meta, node *corev1.Node) error {
+// checkSameNodeAndVersion returns an error if the edited object is another one, or is based on another version.
+func checkSameNodeAndVersion(current kube.Meta, node *corev1.Node) error {
 	nodes := schema.GroupResource{Resource: "nodes"}
 	switch {
 	case node.Kind != "" && node.Kind != "Node" || node.APIVersion != "" && node.APIVersion != "v1":
-		return badRequest(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", node.Kind, node.APIVersion))
+		return badRequestError(fmt.Sprintf("no kind %q is registered for version %q in the server's scheme", node.Kind, node.APIVersion))
 	case node.Name != "" && node.Name != current.Name:
-		return badRequest(fmt.Sprintf("the name of the object (%s) does not match the name on the URL (%s)", node.Name, current.Name))
+		return badRequestError(fmt.Sprintf("the name of the object (%s) does not match the name on the URL (%s)", node.Name, current.Name))
 	case node.ResourceVersion != "" && node.ResourceVersion != current.Version:
 		return apierrors.NewConflict(nodes, current.Name, errModified)
 	case node.UID != "" && string(node.UID) != current.UID:
@@ -165,14 +165,14 @@ func validateNode(node *corev1.Node) field.ErrorList {
 func applyPatch(kind types.PatchType, current, patch []byte) (edited []byte, err error) {
 	defer func() { // package strategicpatch panics for some malformed lists
 		if trouble := recover(); trouble != nil {
-			err = badRequest(fmt.Sprintf("the patch cannot be applied: %v", trouble))
+			err = badRequestError(fmt.Sprintf("the patch cannot be applied: %v", trouble))
 		}
 	}()
 	switch kind {
 	case types.JSONPatchType:
 		operations, err := jsonpatch.DecodePatch(patch)
 		if err != nil {
-			return nil, badRequest(err.Error())
+			return nil, badRequestError(err.Error())
 		}
 		if edited, err = operations.Apply(current); err != nil {
 			return nil, apierrors.NewGenericServerResponse(http.StatusUnprocessableEntity, "", schema.GroupResource{}, "", err.Error(), 0, false)
@@ -184,7 +184,7 @@ func applyPatch(kind types.PatchType, current, patch []byte) (edited []byte, err
 		edited, err = strategicpatch.StrategicMergePatch(current, patch, corev1.Node{})
 	}
 	if err != nil {
-		return nil, badRequest(err.Error())
+		return nil, badRequestError(err.Error())
 	}
 	return edited, nil
 }

@@ -47,7 +47,7 @@ func (q *request) isDryRun() bool { return slices.Contains(q.query["dryRun"], "A
 
 // parsePath parses the path, and returns false if it is not the path of a resource (Kubernetes API concepts, "Resource URIs").
 func (q *request) parsePath(served []memkube.APIResource) bool {
-	group, version, rest, ok := splitGroup(q.http.URL.Path)
+	group, version, rest, ok := splitGroupVersionPath(q.http.URL.Path)
 	if !ok || len(rest) == 0 {
 		return false
 	}
@@ -81,8 +81,8 @@ func (q *request) parsePath(served []memkube.APIResource) bool {
 	return q.verb != ""
 }
 
-// splitGroup splits a path into API group, version, and what follows.
-func splitGroup(path string) (group, version string, rest []string, ok bool) {
+// splitGroupVersionPath splits a path into API group, version, and what follows.
+func splitGroupVersionPath(path string) (group, version string, rest []string, ok bool) {
 	parts := strings.Split(strings.Trim(path, "/"), "/")
 	switch {
 	case parts[0] == "api" && len(parts) >= 2:
@@ -142,7 +142,7 @@ func negotiateMediaType(q *request) error {
 			return nil
 		}
 	}
-	return notAcceptable()
+	return notAcceptableError()
 }
 
 // checkContentType returns the body's media type, or an error if it is not accepted.
@@ -151,7 +151,7 @@ func checkContentType(q *request, accepted ...string) (string, error) {
 	if err == nil && slices.Contains(accepted, media) {
 		return media, nil
 	}
-	return "", unsupportedMedia(q.http.Header.Get("Content-Type"), accepted)
+	return "", unsupportedMediaTypeError(q.http.Header.Get("Content-Type"), accepted)
 }
 
-func badRequest(message string) error { return apierrors.NewBadRequest(message) }
+func badRequestError(message string) error { return apierrors.NewBadRequest(message) }

@@ -12,8 +12,8 @@ import (
 	"github.com/ncnkit/lifecycle/fakes/memkube"
 )
 
-// selection has the label and field selectors of a list or a watch.
-type selection struct {
+// objectSelector has the label and field selectors of a list or a watch.
+type objectSelector struct {
 	labels labels.Selector
 	fields fields.Selector
 }
@@ -36,36 +36,36 @@ func selectableFields(kind memkube.APIResource) []string {
 }
 
 // parseSelection reads labelSelector and fieldSelector.
-func parseSelection(kind memkube.APIResource, query url.Values) (selection, error) {
+func parseSelection(kind memkube.APIResource, query url.Values) (objectSelector, error) {
 	byLabel, err := labels.Parse(query.Get("labelSelector"))
 	if err != nil {
-		return selection{}, badRequest(fmt.Sprintf("unable to parse requirement: %v", err))
+		return objectSelector{}, badRequestError(fmt.Sprintf("unable to parse requirement: %v", err))
 	}
 	byField, err := fields.ParseSelector(query.Get("fieldSelector"))
 	if err != nil {
-		return selection{}, badRequest(err.Error())
+		return objectSelector{}, badRequestError(err.Error())
 	}
 	known := append(selectableFields(kind), "metadata.name", "metadata.namespace")
 	for _, r := range byField.Requirements() {
 		if !slices.Contains(known, r.Field) || r.Field == "metadata.namespace" && !kind.Namespaced {
-			return selection{}, badRequest(fmt.Sprintf("Unable to find %q that match label selector %q, field selector %q: field label not supported: %s",
+			return objectSelector{}, badRequestError(fmt.Sprintf("Unable to find %q that match label selector %q, field selector %q: field label not supported: %s",
 				kind.Group+"/"+kind.Version+", Resource="+kind.Resource, query.Get("labelSelector"), query.Get("fieldSelector"), r.Field))
 		}
 	}
-	return selection{byLabel, byField}, nil
+	return objectSelector{byLabel, byField}, nil
 }
 
 // requiredFieldValue returns the value that the field must have, or "".
-func (s selection) requiredFieldValue(field string) string {
+func (s objectSelector) requiredFieldValue(field string) string {
 	value, _ := s.fields.RequiresExactMatch(field)
 	return value
 }
 
 // matchesAll reports whether the selection matches all objects.
-func (s selection) matchesAll() bool { return s.labels.Empty() && s.fields.Empty() }
+func (s objectSelector) matchesAll() bool { return s.labels.Empty() && s.fields.Empty() }
 
 // matchesObject reports whether the object is selected.
-func (s selection) matchesObject(o *memkube.AnyObject) bool {
+func (s objectSelector) matchesObject(o *memkube.AnyObject) bool {
 	if o == nil {
 		return false
 	}
@@ -98,7 +98,7 @@ func (f objectFields) Get(field string) string {
 	case f.o.Node != nil && field == "spec.unschedulable":
 		return strconv.FormatBool(f.o.Node.Unschedulable)
 	case f.o.Object != nil && field == "type":
-		return stringField(f.o.Object.JSON, "type")
+		return jsonStringField(f.o.Object.JSON, "type")
 	}
 	return ""
 }

@@ -104,12 +104,12 @@ func (h *Handler) reportEvent(q *request) {
 
 func (h *Handler) routeRequest(w http.ResponseWriter, q *request) {
 	if h.cfg.Cluster == nil {
-		writeError(w, apierrors.NewInternalError(errNoCluster))
+		writeStatusError(w, apierrors.NewInternalError(errNoCluster))
 		return
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(w, q.http.Body, maxBody))
 	if err != nil {
-		writeError(w, apierrors.NewRequestEntityTooLargeError("limit is 3145728"))
+		writeStatusError(w, apierrors.NewRequestEntityTooLargeError("limit is 3145728"))
 		return
 	}
 	q.body, q.event.Body = body, string(body)
@@ -117,18 +117,18 @@ func (h *Handler) routeRequest(w http.ResponseWriter, q *request) {
 		dropConnection(w)
 		return
 	}
-	if h.servePublicEndpoint(w, q) {
+	if h.serveHealthAndVersion(w, q) {
 		return
 	}
 	if !h.isAuthenticated(q.http) {
-		writeError(w, apierrors.NewUnauthorized("Unauthorized"))
+		writeStatusError(w, apierrors.NewUnauthorized("Unauthorized"))
 		return
 	}
 	if h.serveDiscovery(w, q) {
 		return
 	}
 	if err := h.serveResource(w, q); err != nil {
-		h.writeFailure(w, q, err)
+		h.writeErrorOrDisconnect(w, q, err)
 	}
 }
 
@@ -171,7 +171,7 @@ func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
 	}
 	if q.subresource == "eviction" && q.kind.Resource == "pods" {
 		if q.verb != "create" {
-			return notSupported(q)
+			return methodNotSupportedError(q)
 		}
 		return h.handleEviction(w, q)
 	}
@@ -189,19 +189,19 @@ func (h *Handler) serveResource(w http.ResponseWriter, q *request) error {
 	case q.verb == "watch":
 		return h.handleWatch(w, q)
 	case q.verb == "patch" && node:
-		return h.handlePatch(w, q)
+		return h.handleNodePatch(w, q)
 	case q.verb == "update" && node:
-		return h.handleUpdate(w, q)
+		return h.handleNodeUpdate(w, q)
 	case q.verb == "create" && q.kind.Writable():
 		return h.handleCreate(w, q)
 	case q.verb == "delete" && slices.Contains(supportedVerbs(q.kind), q.verb):
 		return h.handleDelete(w, q)
 	}
-	return notSupported(q)
+	return methodNotSupportedError(q)
 }
 
-// serverContext returns a context that ends when the handler is closed or the request's server shut down.
-func (h *Handler) serverContext(r *http.Request) context.Context {
+// serverShutdownContext returns a context that ends when the handler is closed or the request's server shut down.
+func (h *Handler) serverShutdownContext(r *http.Request) context.Context {
 	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
 	if !ok {
 		return h.ctx

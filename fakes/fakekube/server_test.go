@@ -364,7 +364,7 @@ func TestWatch(t *testing.T) {
 func TestWatchGone(t *testing.T) {
 	w := newTestCluster(t)
 	clients, _, _ := startTestServer(t, fakekube.Config{Cluster: w})
-	w.Kubernetes().Compact()
+	w.Kubernetes().CompactWatchHistory()
 	watching, err := clients.CoreV1().Pods("").Watch(contextWithTimeout(t), metav1.ListOptions{ResourceVersion: "1"})
 	require.NoError(t, err)
 	defer watching.Stop()

@@ -18,14 +18,14 @@ import (
 
 var errNoCluster = errors.New("fakekube.Config has no Cluster")
 
-// writeFailure answers with an error of this package, of the cluster, or of an armed fault.
-func (h *Handler) writeFailure(w http.ResponseWriter, q *request, err error) {
+// writeErrorOrDisconnect answers with an error of this package, of the cluster, or of an armed fault.
+func (h *Handler) writeErrorOrDisconnect(w http.ResponseWriter, q *request, err error) {
 	status := toStatusError(q, err)
 	if status == nil {
 		dropConnection(w)
 		return
 	}
-	writeError(w, status)
+	writeStatusError(w, status)
 }
 
 // toStatusError returns the API server's error for err; nil means that the client must not get an answer.
@@ -90,18 +90,18 @@ func forbiddenError(q *request, user string) error {
 		fmt.Errorf("User %q cannot %s resource %q in API group %q %s", user, q.verb, q.qualifiedResource(), q.kind.Group, where))
 }
 
-func notSupported(q *request) error {
+func methodNotSupportedError(q *request) error {
 	return apierrors.NewMethodNotSupported(q.groupResource(), q.verb)
 }
 
-func notAcceptable() error {
+func notAcceptableError() error {
 	return &apierrors.StatusError{ErrStatus: metav1.Status{
 		Status: metav1.StatusFailure, Code: http.StatusNotAcceptable, Reason: metav1.StatusReasonNotAcceptable,
 		Message: "only the following media types are accepted: application/json",
 	}}
 }
 
-func unsupportedMedia(got string, accepted []string) error {
+func unsupportedMediaTypeError(got string, accepted []string) error {
 	message := "the body of the request was in an unknown format - accepted media types include: " + strings.Join(accepted, ", ")
 	if got == "" {
 		message = "no content type was given - accepted media types include: " + strings.Join(accepted, ", ")
@@ -111,8 +111,8 @@ func unsupportedMedia(got string, accepted []string) error {
 	}}
 }
 
-// writeError answers with a Status.
-func writeError(w http.ResponseWriter, err *apierrors.StatusError) {
+// writeStatusError answers with a Status.
+func writeStatusError(w http.ResponseWriter, err *apierrors.StatusError) {
 	status := err.Status()
 	status.TypeMeta = metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}
 	if d := status.Details; d != nil && d.RetryAfterSeconds > 0 {

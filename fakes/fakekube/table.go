@@ -31,7 +31,7 @@ func (c *codec) buildTable(q *request, list []memkube.AnyObject, head bool) (*me
 		case "Object":
 			row.Object.Raw, err = c.encodeObject(o)
 		default:
-			row.Object, err = metadataOnly(o)
+			row.Object, err = partialObjectMetadata(o)
 		}
 		if err != nil {
 			return nil, err
@@ -51,10 +51,10 @@ func (c *codec) encodeTableRow(q *request, o memkube.AnyObject, head bool) ([]by
 	return marshalJSON(table)
 }
 
-func metadataOnly(o memkube.AnyObject) (runtime.RawExtension, error) {
+func partialObjectMetadata(o memkube.AnyObject) (runtime.RawExtension, error) {
 	raw, err := marshalJSON(metav1.PartialObjectMetadata{
 		TypeMeta:   metav1.TypeMeta{Kind: "PartialObjectMetadata", APIVersion: "meta.k8s.io/v1"},
-		ObjectMeta: toMeta(o.Meta(), 0),
+		ObjectMeta: toAPIObjectMeta(o.Meta(), 0),
 	})
 	return runtime.RawExtension{Raw: raw}, err
 }
@@ -92,9 +92,9 @@ func tableCells(o memkube.AnyObject) []any {
 	m := o.Meta()
 	switch {
 	case o.Node != nil:
-		info := toNode(*o.Node).Status.NodeInfo
-		return []any{m.Name, nodeStatus(*o.Node), formatNodeRoles(m.Labels), formatAge(m.Created), info.KubeletVersion,
-			nodeAddress(m.Name), "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion}
+		info := toAPINode(*o.Node).Status.NodeInfo
+		return []any{m.Name, formatNodeStatus(*o.Node), formatNodeRoles(m.Labels), formatAge(m.Created), info.KubeletVersion,
+			generateNodeIP(m.Name), "<none>", info.OSImage, info.KernelVersion, info.ContainerRuntimeVersion}
 	case o.Pod != nil:
 		ready := 0
 		for _, c := range o.Pod.Containers {
@@ -104,22 +104,22 @@ func tableCells(o memkube.AnyObject) []any {
 		}
 		ip, node := "<none>", "<none>"
 		if o.Pod.Node != "" {
-			ip, node = podAddress(*o.Pod), o.Pod.Node
+			ip, node = generatePodIP(*o.Pod), o.Pod.Node
 		}
-		return []any{m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), podStatus(*o.Pod), "0", formatAge(m.Created), ip, node, "<none>", "<none>"}
+		return []any{m.Name, fmt.Sprintf("%d/%d", ready, len(o.Pod.Containers)), formatPodStatus(*o.Pod), "0", formatAge(m.Created), ip, node, "<none>", "<none>"}
 	case o.Budget != nil:
 		return []any{m.Name, orNA(o.Budget.MinAvailable), orNA(o.Budget.MaxUnavailable), strconv.Itoa(o.Budget.Allowed), formatAge(m.Created)}
 	}
 	switch o.Resource {
 	case "configmaps":
-		return []any{m.Name, strconv.Itoa(dataCount(o.Object.JSON)), formatAge(m.Created)}
+		return []any{m.Name, strconv.Itoa(countDataEntries(o.Object.JSON)), formatAge(m.Created)}
 	case "secrets":
-		return []any{m.Name, stringField(o.Object.JSON, "type"), strconv.Itoa(dataCount(o.Object.JSON)), formatAge(m.Created)}
+		return []any{m.Name, jsonStringField(o.Object.JSON, "type"), strconv.Itoa(countDataEntries(o.Object.JSON)), formatAge(m.Created)}
 	}
 	return []any{m.Name, formatAge(m.Created)}
 }
 
-func nodeStatus(n kube.Node) string {
+func formatNodeStatus(n kube.Node) string {
 	status := "Unknown"
 	for _, c := range n.Conditions {
 		if c.Type == "Ready" {
@@ -149,7 +149,7 @@ func formatNodeRoles(labels map[string]string) string {
 	return strings.Join(names, ",")
 }
 
-func podStatus(p kube.Pod) string {
+func formatPodStatus(p kube.Pod) string {
 	switch {
 	case !p.Deleting.IsZero():
 		return "Terminating"
@@ -163,8 +163,8 @@ func podStatus(p kube.Pod) string {
 	return string(p.Phase)
 }
 
-// dataCount is the number of entries of a config map or a secret.
-func dataCount(object json.RawMessage) int {
+// countDataEntries is the number of entries of a config map or a secret.
+func countDataEntries(object json.RawMessage) int {
 	var o struct {
 		Data       map[string]json.RawMessage `json:"data"`
 		BinaryData map[string]json.RawMessage `json:"binaryData"`

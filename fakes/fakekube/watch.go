@@ -32,7 +32,7 @@ func (h *Handler) handleWatch(w http.ResponseWriter, q *request) error {
 	if err != nil {
 		return err
 	}
-	serving := h.serverContext(q.http)
+	serving := h.serverShutdownContext(q.http)
 	if serving.Err() != nil {
 		return apierrors.NewServiceUnavailable("the server is shutting down")
 	}
@@ -57,7 +57,7 @@ func (h *Handler) handleWatch(w http.ResponseWriter, q *request) error {
 }
 
 // watchStore calls on for each change after version.
-func (h *Handler) watchStore(ctx context.Context, q *request, s selection, version int64, on func(memkube.Change) error) error {
+func (h *Handler) watchStore(ctx context.Context, q *request, s objectSelector, version int64, on func(memkube.Change) error) error {
 	asked := storeQuery(q)
 	if asked.Name == "" {
 		asked.Name = s.requiredFieldValue("metadata.name")
@@ -75,7 +75,7 @@ type watchStart struct {
 }
 
 // resolveWatchStart returns the start version of the watch, and the objects to send first.
-func (h *Handler) resolveWatchStart(q *request, s selection) (watchStart, error) {
+func (h *Handler) resolveWatchStart(q *request, s objectSelector) (watchStart, error) {
 	b := watchStart{life: watchTimeout}
 	seconds, err := parseIntParam(q, "timeoutSeconds")
 	if err != nil {
@@ -132,7 +132,7 @@ func (h *Handler) validateWatchList(q *request) error {
 type watchStream struct {
 	h     *Handler
 	q     *request
-	s     selection
+	s     objectSelector
 	flush *http.ResponseController
 
 	mu      sync.Mutex

@@ -29,13 +29,13 @@ func runCrictl(c *invocation) int {
 	case c.argsEqual("images"):
 		return crictlImages(c)
 	case c.argsEqual("pods", "--quiet"):
-		for _, pod := range c.sh.m.Pods() {
+		for _, pod := range c.sh.m.RunningPodIDs() {
 			c.printf("%s\n", pod)
 		}
 		return 0
 	case len(c.args) == 4 && c.argsStartWith("--timeout", "60s", "stopp"):
-		if !slices.Contains(c.sh.m.Pods(), c.args[3]) {
-			return logFatal(c.err, "stopping the pod sandbox: rpc error: code = NotFound desc = an error occurred when try to find sandbox: not found")
+		if !slices.Contains(c.sh.m.RunningPodIDs(), c.args[3]) {
+			return printLogrusFatal(c.err, "stopping the pod sandbox: rpc error: code = NotFound desc = an error occurred when try to find sandbox: not found")
 		}
 		c.sh.m.StopPods()
 		c.printf("Stopped sandbox %s\n", c.args[3])
@@ -50,25 +50,25 @@ func crictlPull(c *invocation) int {
 		return c.failUnsupportedArgs()
 	}
 	if len(rest) == 0 || rest[0] == "" {
-		return logFatal(c.err, "Image name cannot be empty")
+		return printLogrusFatal(c.err, "Image name cannot be empty")
 	}
 	id, err := c.sh.m.PullImage(rest[0])
 	if err != nil {
-		return logFatal(c.err, "pulling image: "+err.Error())
+		return printLogrusFatal(c.err, "pulling image: "+err.Error())
 	}
 	c.printf("Image is up to date for %s\n", id)
 	return 0
 }
 
-// logFatal writes a fatal logrus message in the format for non-terminals, and returns the exit status.
-func logFatal(w io.Writer, message string) int {
+// printLogrusFatal writes a fatal logrus message in the format for non-terminals, and returns the exit status.
+func printLogrusFatal(w io.Writer, message string) int {
 	_, _ = fmt.Fprintf(w, "FATA[0000] %s\n", message)
 	return 1
 }
 
 func crictlImages(c *invocation) int {
 	names := map[string]bool{}
-	for _, image := range c.sh.m.Images() {
+	for _, image := range c.sh.m.PulledImages() {
 		names[fakes.QualifyImage(image)] = true
 	}
 	w := tabwriter.NewWriter(c.out, 20, 1, 3, ' ', 0)

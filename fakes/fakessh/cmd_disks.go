@@ -28,7 +28,7 @@ func runLsblk(c *invocation) int {
 	device := ""
 	if len(args) == 3 {
 		device = args[2]
-		if c.sh.m.Device(device) == nil {
+		if c.sh.m.BlockDevice(device) == nil {
 			return c.failWithMessage(32, "%s: not a block device", device)
 		}
 	}
@@ -57,7 +57,7 @@ func runBlkid(c *invocation) int {
 		return c.failUnsupportedArgs()
 	}
 	last := len(c.args) - 1
-	d := c.sh.m.Device(c.args[last])
+	d := c.sh.m.BlockDevice(c.args[last])
 	if d == nil {
 		return c.failWithMessage(2, "error: %s: No such file or directory", c.args[last])
 	}
@@ -81,7 +81,7 @@ func runBlockdev(c *invocation) int {
 	if len(c.args) != 3 || !c.argsStartWith("--getss", "--getsize64") {
 		return c.failUnsupportedArgs()
 	}
-	d := c.sh.m.Device(c.args[2])
+	d := c.sh.m.BlockDevice(c.args[2])
 	if d == nil {
 		return c.failWithMessage(1, "cannot open %s: No such file or directory", c.args[2])
 	}
@@ -95,7 +95,7 @@ func runDd(c *invocation) int {
 		return c.failUnsupportedArgs()
 	}
 	name := strings.TrimPrefix(c.args[0], "if=")
-	if d := c.sh.m.Device(name); d == nil || d.Unreadable {
+	if d := c.sh.m.BlockDevice(name); d == nil || d.Unreadable {
 		return c.failWithMessage(1, "error reading '%s': Input/output error", name)
 	}
 	return 0
@@ -160,7 +160,7 @@ func runWipefs(c *invocation) int {
 		}
 		return 0
 	case "--no-act":
-		if c.sh.m.Device(device) == nil {
+		if c.sh.m.BlockDevice(device) == nil {
 			return c.failWithMessage(1, "error: %s: probing initialization failed: No such file or directory", device)
 		}
 		if signature := c.sh.m.ProbeSignature(device); signature != "" {
@@ -201,7 +201,7 @@ func runSgdisk(c *invocation) int {
 		return c.failUnsupportedArgs()
 	}
 	fresh := c.sh.m.ProbeSignature(c.args[1]) != "gpt"
-	if err := c.sh.m.ZapAll(c.args[1]); err != nil {
+	if err := c.sh.m.ZapPartitionTable(c.args[1]); err != nil {
 		return c.failWithError(2, err)
 	}
 	if fresh {
@@ -220,12 +220,12 @@ func runPerl(c *invocation) int {
 		return c.failUnsupportedArgs()
 	}
 	device := c.args[3]
-	err := c.sh.m.OpenExclusive(device)
+	err := c.sh.m.TryOpenExclusive(device)
 	if err == nil {
 		return 0
 	}
 	_, _ = fmt.Fprintf(c.err, "%s: %v\n", device, err)
-	if c.sh.m.Device(device) == nil {
+	if c.sh.m.BlockDevice(device) == nil {
 		return int(syscall.ENOENT)
 	}
 	return int(syscall.EBUSY)
@@ -284,7 +284,7 @@ func runVgremove(c *invocation) int {
 // runMdadm simulates `mdadm --stop ARRAY` and `mdadm --examine --export DEVICE`.
 func runMdadm(c *invocation) int {
 	if len(c.args) == 3 && c.argsStartWith("--examine", "--export") {
-		d := c.sh.m.Device(c.args[2])
+		d := c.sh.m.BlockDevice(c.args[2])
 		if d == nil || d.Signature != "linux_raid_member" {
 			return c.failWithMessage(1, "No md superblock detected on %s.", c.args[2])
 		}
@@ -297,7 +297,7 @@ func runMdadm(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "--stop" || strings.HasPrefix(c.args[1], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.StopArray(c.args[1]); err != nil {
+	if err := c.sh.m.StopRAIDArray(c.args[1]); err != nil {
 		return c.failWithError(1, err)
 	}
 	return c.failWithMessage(0, "stopped %s", c.args[1])
@@ -308,7 +308,7 @@ func runCryptsetup(c *invocation) int {
 	if len(c.args) != 2 || c.args[0] != "close" || strings.HasPrefix(c.args[1], "-") {
 		return c.failUnsupportedArgs()
 	}
-	if err := c.sh.m.CloseCrypt(c.args[1]); err != nil {
+	if err := c.sh.m.CloseLUKSDevice(c.args[1]); err != nil {
 		return c.failWithError(5, err)
 	}
 	return 0
@@ -341,7 +341,7 @@ func runLvs(c *invocation) int {
 	if !c.argsEqual("--noheadings", "--separator", " ", "--options", "lv_dm_path,lv_tags") {
 		return c.failUnsupportedArgs()
 	}
-	c.printf("%s", c.sh.m.LogicalVolumes())
+	c.printf("%s", c.sh.m.FormatLVSOutput())
 	return 0
 }
 
@@ -376,7 +376,7 @@ func runSystemctl(c *invocation) int {
 		return 3
 	}
 	if len(c.args) == 2 && c.argsStartWith("enable") { // a machine has one state for enabled and running
-		c.sh.m.SetService(c.args[1], true)
+		c.sh.m.SetServiceEnabled(c.args[1], true)
 		return 0
 	}
 	if c.argsEqual("daemon-reload") || c.argsStartWith("restart") || c.argsStartWith("stop") || c.argsStartWith("start") || c.argsStartWith("is-enabled", "--quiet") {
@@ -385,6 +385,6 @@ func runSystemctl(c *invocation) int {
 	if len(c.args) != 3 || c.args[0] != "disable" && c.args[0] != "enable" || c.args[1] != "--now" || strings.HasPrefix(c.args[2], "-") {
 		return c.failUnsupportedArgs()
 	}
-	c.sh.m.SetService(c.args[2], c.args[0] == "enable")
+	c.sh.m.SetServiceEnabled(c.args[2], c.args[0] == "enable")
 	return 0
 }

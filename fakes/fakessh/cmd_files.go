@@ -75,7 +75,7 @@ func runRm(c *invocation) int {
 		default:
 			all := []string{name}
 			if fi.IsDir() {
-				all = c.sh.m.Files(name)
+				all = c.sh.m.ListPathsUnder(name)
 			}
 			for _, one := range slices.Backward(all) {
 				if err := c.sh.m.Remove(one); err != nil {
@@ -117,7 +117,7 @@ func runChmod(c *invocation) int {
 	}
 	status := 0
 	for _, name := range c.args[1:] {
-		status = max(status, c.updateFile(name, func(f *fakes.File) {
+		status = max(status, c.updateFileMetadata(name, func(f *fakes.File) {
 			f.Mode = f.Mode.Type() | (&tar.Header{Typeflag: tar.TypeReg, Mode: bits}).FileInfo().Mode()
 		}))
 	}
@@ -133,10 +133,10 @@ func runChown(c *invocation) int {
 	if _, err := fmt.Sscanf(c.args[0], "%d:%d", &uid, &gid); err != nil {
 		return c.failUnsupportedArgs()
 	}
-	return c.updateFile(c.args[1], func(f *fakes.File) { f.UID, f.GID = uid, gid })
+	return c.updateFileMetadata(c.args[1], func(f *fakes.File) { f.UID, f.GID = uid, gid })
 }
 
-func (c *invocation) updateFile(name string, do func(*fakes.File)) int {
+func (c *invocation) updateFileMetadata(name string, do func(*fakes.File)) int {
 	f, err := c.sh.m.Lstat(c.absPath(name))
 	if err == nil {
 		do(&f)
@@ -196,7 +196,7 @@ func runReadlink(c *invocation) int {
 
 // listTree returns name and all paths under it: each directory before its content, and siblings sorted by name.
 func listTree(m *fakes.Machine, name string) []string {
-	files := m.Files(name)
+	files := m.ListPathsUnder(name)
 	slices.SortStableFunc(files, func(a, b string) int { return slices.Compare(strings.Split(a, "/"), strings.Split(b, "/")) })
 	return files
 }
@@ -210,7 +210,7 @@ func runFind(c *invocation) int {
 	if err != nil {
 		return c.failWithMessage(1, "'%s': %s", c.args[9], errnoText(err))
 	}
-	for _, name := range c.sh.m.FindChanged(c.absPath(c.args[0]), since.ModTime) {
+	for _, name := range c.sh.m.FilesChangedAfter(c.absPath(c.args[0]), since.ModTime) {
 		fmt.Fprintln(c.out, name)
 	}
 	return 0

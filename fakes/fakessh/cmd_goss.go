@@ -41,7 +41,7 @@ func runGoss(c *invocation) int {
 func runRpm(c *invocation) int {
 	switch {
 	case len(c.args) == 4 && c.args[0] == "-q" && c.args[1] == "--queryformat" && strings.HasPrefix(c.args[2], "%{NEVRA}"):
-		nevra, ok := c.sh.m.Package(c.args[3])
+		nevra, ok := c.sh.m.InstalledPackage(c.args[3])
 		if !ok {
 			c.printf("package %s is not installed\n", c.args[3])
 			return 1

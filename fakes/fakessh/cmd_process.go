@@ -21,7 +21,7 @@ func runSetsid(c *invocation) int {
 // runSh simulates `sh FILE [ARG]...` or `sh -c TEXT`, and the same with bash.
 func runSh(c *invocation) int {
 	if len(c.args) == 2 && c.args[0] == "-c" {
-		return c.runChild(program{name: c.name, text: c.args[1]})
+		return c.runInChildShell(program{name: c.name, text: c.args[1]})
 	}
 	if len(c.args) == 0 || strings.HasPrefix(c.args[0], "-") {
 		return c.failUnsupportedArgs()
@@ -30,12 +30,12 @@ func runSh(c *invocation) int {
 	if err != nil {
 		return c.failWithMessage(2, "0: cannot open %s: %s", c.args[0], errnoText(err))
 	}
-	return c.runChild(program{name: c.args[0], text: string(text), args: c.args[1:]})
+	return c.runInChildShell(program{name: c.args[0], text: string(text), args: c.args[1:]})
 }
 
-// runChild runs a program in a new shell.
-func (c *invocation) runChild(p program) int {
-	release, ok := c.sh.s.delayClose()
+// runInChildShell runs a program in a new shell.
+func (c *invocation) runInChildShell(p program) int {
+	release, ok := c.sh.s.holdOpenUntilReleased()
 	if !ok {
 		return 128 + 15
 	}

@@ -12,7 +12,7 @@ func runCurl(c *invocation) int {
 	if n < 2 || c.args[n-2] != "--url" {
 		return c.failUnsupportedArgs()
 	}
-	status := c.sh.m.HTTPStatus(c.args[n-1])
+	status := c.sh.m.S3HTTPStatus(c.args[n-1])
 	if slices.Contains(c.args, `%{http_code}\n`) {
 		c.printf("%03d\n", status)
 	}
@@ -30,7 +30,7 @@ func runKubectl(c *invocation) int {
 	if !slices.Contains(c.args, "https://127.0.0.1:6443") || !strings.HasSuffix(c.args[len(c.args)-1], "/secrets") {
 		return c.failUnsupportedArgs()
 	}
-	if !c.sh.m.ReadsSecrets() {
+	if !c.sh.m.CanDecryptSecrets() {
 		return c.failWithMessage(1, "Internal error occurred: unable to transform key: no matching prefix found")
 	}
 	c.printf(`{"kind":"SecretList"}` + "\n")

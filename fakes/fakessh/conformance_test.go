@@ -135,7 +135,7 @@ func TestRestoreAgrees(t *testing.T) {
 			site.Exec = truncatingRunner{face.exec, l, t, 0}
 			require.NoError(t, ncn.Restore(contextWithTimeout(t), site.Host(face.node)))
 			require.Empty(t, cmp.Diff(want, snapshotFiles(t, m, "/root")))
-			require.Equal(t, []string{"/var/lib/lifecycle", "/var/lib/lifecycle/files"}, m.Files("/var/lib/lifecycle"))
+			require.Equal(t, []string{"/var/lib/lifecycle", "/var/lib/lifecycle/files"}, m.ListPathsUnder("/var/lib/lifecycle"))
 		})
 	}
 }
@@ -143,7 +143,7 @@ func TestRestoreAgrees(t *testing.T) {
 func snapshotFiles(t *testing.T, m *fakes.Machine, dir string) map[string]fakes.File {
 	t.Helper()
 	all := map[string]fakes.File{}
-	for _, name := range m.Files(dir) {
+	for _, name := range m.ListPathsUnder(dir) {
 		f, err := m.Lstat(name)
 		require.NoError(t, err)
 		f.ModTime = time.Time{}
@@ -239,7 +239,7 @@ func TestWipesAgree(t *testing.T) {
 		},
 		"wrong digest": func(t *testing.T, w wipeFixture) []string {
 			in := w.defaultInput(t)
-			w.workerMachine().Device("/dev/sdc").Signature = "xfs"
+			w.workerMachine().BlockDevice("/dev/sdc").Signature = "xfs"
 			return []string{w.startWipe(t, "1", in), w.waitForWipeStatus(t)}
 		},
 		"no disk": func(t *testing.T, w wipeFixture) []string {
@@ -353,8 +353,8 @@ func TestMasterScripts(t *testing.T) {
 	keys := fakes.File{Mode: 0o600, Data: []byte("secret: dGVzdA==\n")}
 	require.NoError(t, l.world.Machine("ncn-m001").PutFile("/etc/cray/kubernetes/encryption/current.yaml", keys))
 	require.NoError(t, ncn.Rebuild(contextWithTimeout(t), site.Host("ncn-m001"), ncn.Master))
-	require.True(t, l.world.Machine("ncn-m001").ReadsSecrets())
-	require.Zero(t, l.world.Machine("ncn-m001").Device("/dev/sdd").Size)
+	require.True(t, l.world.Machine("ncn-m001").CanDecryptSecrets())
+	require.Zero(t, l.world.Machine("ncn-m001").BlockDevice("/dev/sdd").Size)
 	require.Equal(t, 2, l.world.Machine("ncn-m001").Generation())
 	members, err := l.world.Etcd().Members(t.Context())
 	require.NoError(t, err)
@@ -394,14 +394,14 @@ func TestStorageScripts(t *testing.T) {
 	require.Equal(t, before, m.ProbeSignature("/dev/sdg"))
 	for _, what := range []string{"s3-balancer", "admin.conf", "ceph.conf", "spire-agent"} {
 		out, err := l.world.Exec().Run(t.Context(), l.lookupNode(t, m.Name()), lifecycle.Command{
-			Name: "ncn.has-resource", Script: ncn.Scripts()["ncn.has-resource"], Args: []string{what}, HostKeys: []string{m.AuthorizedKey()},
+			Name: "ncn.has-resource", Script: ncn.Scripts()["ncn.has-resource"], Args: []string{what}, HostKeys: []string{m.PublicHostKey()},
 		})
 		require.NoError(t, err)
 		require.Equal(t, "yes\n", string(out.Stdout), what)
 	}
 	knownHosts, err := l.world.Machine("ncn-m001").ReadFile("/root/.ssh/known_hosts")
 	require.NoError(t, err)
-	require.Equal(t, "ncn-s001 "+m.AuthorizedKey()+"\n", string(knownHosts))
+	require.Equal(t, "ncn-s001 "+m.PublicHostKey()+"\n", string(knownHosts))
 	health, _, _ := l.world.RunCeph("health")
 	require.Equal(t, "HEALTH_OK\n", health)
 	require.NoError(t, ncn.PostUpgrade(contextWithTimeout(t), site.Host("ncn-m001")))

@@ -18,7 +18,7 @@ type conn struct {
 	machine *fakes.Machine
 	remote  string
 	raw     net.Conn
-	boot    bootSession     // ends when the machine goes down
+	boot    machineBoot     // ends when the machine goes down
 	alive   context.Context // ends when the connection or boot does
 }
 

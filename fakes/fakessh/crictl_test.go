@@ -15,7 +15,7 @@ import (
 
 func TestCrictl(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 1})
-	l.world.RefuseImage("registry.local/absent:1")
+	l.world.FailImagePull("registry.local/absent:1")
 	nexus := fakes.ImageID("registry.local/nexus:3.38.0")
 	for _, tt := range []struct {
 		name, script, stdout, stderr string
@@ -40,7 +40,7 @@ func TestCrictl(t *testing.T) {
 			require.Empty(t, cmp.Diff(tt.stderr, string(res.Stderr)))
 		})
 	}
-	require.Equal(t, []string{"registry.local/nexus:3.38.0"}, l.world.Machine("ncn-w001").Images())
+	require.Equal(t, []string{"registry.local/nexus:3.38.0"}, l.world.Machine("ncn-w001").PulledImages())
 
 	_, err := l.runScript(t, "crictl pull busybox; crictl pull docker.io/library/busybox:latest; crictl pull registry:5000/a@sha256:1234")
 	require.NoError(t, err)
@@ -69,7 +69,7 @@ func exitStatusOf(t *testing.T, err error) int {
 // TestPullsAgree runs the script that pulls images, in memory and over SSH.
 func TestPullsAgree(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
-	l.world.RefuseImage("registry.local/absent:1")
+	l.world.FailImagePull("registry.local/absent:1")
 	const name = "ncn.pull-image"
 	pull := func(r lifecycle.Runner, node, image string) commandResult {
 		res, err := r.Run(contextWithTimeout(t), l.lookupNode(t, node), lifecycle.Command{Name: name, Script: services.PullImageScript(), Args: []string{image}})
@@ -79,6 +79,6 @@ func TestPullsAgree(t *testing.T) {
 		native := pull(l.world.Exec(), "ncn-w001", image)
 		require.Empty(t, cmp.Diff(native, pull(l.exec, "ncn-w002", image)), image)
 	}
-	require.Contains(t, l.world.Machine("ncn-w001").Images(), "registry.local/nexus:3.38.0")
-	require.Empty(t, cmp.Diff(l.world.Machine("ncn-w001").Images(), l.world.Machine("ncn-w002").Images()))
+	require.Contains(t, l.world.Machine("ncn-w001").PulledImages(), "registry.local/nexus:3.38.0")
+	require.Empty(t, cmp.Diff(l.world.Machine("ncn-w001").PulledImages(), l.world.Machine("ncn-w002").PulledImages()))
 }

@@ -25,7 +25,7 @@
 //     command that keeps standard output open does not keep the session open.
 //   - Commands: only those that the scripts of this module use, with the options that they use. Other commands end with status
 //     127, and other options with status 64 and a message that names this package, so that changes of the scripts are noticed.
-//   - crictl pulls at once. Registries have all images, except those of [fakes.Cluster.RefuseImage]. The sizes of images are
+//   - crictl pulls at once. Registries have all images, except those of [fakes.Cluster.FailImagePull]. The sizes of images are
 //     generated.
 //   - goss runs the suites of [fakes.Machine.RunGoss]; rpm has one version of a package, and does not unpack packages.
 //   - tar does not pad archives to 10 KiB. wipefs prints only the first copy of a signature, and no UUID. systemctl accepts all

@@ -27,12 +27,12 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 	e := Event{Type: Exec, Node: c.node, Remote: c.remote, Sum: hex.EncodeToString(sum[:]), FirstLine: first, Name: c.s.cfg.Names[text]}
 	c.s.reportEvent(e)
 
-	x := &execution{c: c, ch: ch}
+	x := &execRequest{c: c, ch: ch}
 	ran := false
 	err := c.s.cfg.Cluster.Intercept(c.alive, fakes.Call{Op: fakes.Exec, Host: c.node, Name: e.Name}, func(*fakes.Call) error {
 		ran = true
 		_ = req.Reply(true, nil)
-		if status := x.runScript(text); status != 0 {
+		if status := x.runInNewShell(text); status != 0 {
 			return exitStatus(status)
 		}
 		return nil
@@ -71,15 +71,15 @@ func (c *conn) handleExec(ch ssh.Channel, req *ssh.Request, text string) {
 	}
 }
 
-// execution is the login shell of one exec request, and its three streams.
-type execution struct {
+// execRequest is the login shell of one exec request, and its three streams.
+type execRequest struct {
 	c            *conn
 	ch           ssh.Channel
 	in, out, err atomic.Int64
 }
 
-// runScript runs the text, and returns its exit status. After the end of the boot, the status is meaningless.
-func (x *execution) runScript(text string) int {
+// runInNewShell runs the text, and returns its exit status. After the end of the boot, the status is meaningless.
+func (x *execRequest) runInNewShell(text string) int {
 	stdin, feed, err := os.Pipe()
 	if err != nil {
 		_, _ = fmt.Fprintf(x.ch.Stderr(), "sh: %v\n", err)

@@ -12,9 +12,9 @@ import (
 // The scripts for the optional parts of CSM do what their simulations do.
 func TestFeatureScriptsAgree(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Masters: 1, Workers: 2, Storage: 2})
-	l.world.ProjectByDVS("ncn-w001")
-	l.world.ProjectByISCSI("ncn-w001", "ncn-w002")
-	l.world.Machine("ncn-w002").SetService("sbps-marshal.service", false)
+	l.world.EnableDVSProjection("ncn-w001")
+	l.world.EnableISCSIProjection("ncn-w001", "ncn-w002")
+	l.world.Machine("ncn-w002").SetServiceEnabled("sbps-marshal.service", false)
 	l.world.ReportCephCrash()
 	for _, f := range []struct{ node, name, text string }{
 		{"ncn-w001", "/opt/cray/shasta/cne/bin/prechecks_for_worker_reboots", "exit 1\n"},

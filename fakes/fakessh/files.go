@@ -19,20 +19,20 @@ import (
 func (sh *shell) openFile(ctx context.Context, name string, flag int, _ fs.FileMode) (io.ReadWriteCloser, error) {
 	name = resolvePath(interp.HandlerCtx(ctx).Dir, name)
 	if flag&(os.O_WRONLY|os.O_RDWR) == 0 {
-		return sh.openRead(name)
+		return sh.openFileAsPipe(name)
 	}
 	if name == "/dev/null" {
 		return devNull{}, nil
 	}
-	if err := sh.m.Create(name, sh.applyUmask(0o666), flag&os.O_TRUNC != 0); err != nil {
+	if err := sh.m.CreateFile(name, sh.applyUmask(0o666), flag&os.O_TRUNC != 0); err != nil {
 		return nil, err
 	}
 	return &appendWriter{m: sh.m, name: name}, nil
 }
 
-// openRead returns the file's content as a real pipe, which the interpreter requires for standard input. Closing the pipe ends
+// openFileAsPipe returns the file's content as a real pipe, which the interpreter requires for standard input. Closing the pipe ends
 // the goroutine that writes to it.
-func (sh *shell) openRead(name string) (io.ReadWriteCloser, error) {
+func (sh *shell) openFileAsPipe(name string) (io.ReadWriteCloser, error) {
 	var data []byte
 	if name != "/dev/null" {
 		var err error
@@ -82,8 +82,8 @@ func statFile(m *fakes.Machine, name string, follow bool) (fs.FileInfo, error) {
 	return fileInfo{name, f}, nil
 }
 
-// checkAccess permits all access to existing files, because the user is root.
-func (sh *shell) checkAccess(_ context.Context, name string, _ interp.AccessMode) error {
+// checkFileExists permits all access to existing files, because the user is root.
+func (sh *shell) checkFileExists(_ context.Context, name string, _ interp.AccessMode) error {
 	_, err := statFile(sh.m, name, true)
 	return err
 }
@@ -91,7 +91,7 @@ func (sh *shell) checkAccess(_ context.Context, name string, _ interp.AccessMode
 func (sh *shell) readDir(_ context.Context, name string) ([]fs.DirEntry, error) {
 	name = path.Clean(name)
 	var entries []fs.DirEntry
-	for _, file := range sh.m.Files(name) {
+	for _, file := range sh.m.ListPathsUnder(name) {
 		if file == name || path.Dir(file) != name {
 			continue
 		}
@@ -142,7 +142,7 @@ func (w *appendWriter) Read([]byte) (int, error) {
 }
 
 func (w *appendWriter) Write(p []byte) (int, error) {
-	if err := w.m.Append(w.name, p); err != nil {
+	if err := w.m.AppendToFile(w.name, p); err != nil {
 		return 0, err
 	}
 	return len(p), nil

@@ -28,7 +28,7 @@ func TestValidateAgrees(t *testing.T) {
 	const password = `it's "$HOME"; reboot`
 	l.world.RequireSwitchPassword(lifecycle.NewSecret(password))
 	for _, node := range []string{"ncn-w001", "ncn-w002"} {
-		l.world.FailTest(node, "static-routes")
+		l.world.FailGossTest(node, "static-routes")
 	}
 	tests := func(a commandResult) []ncn.Test {
 		got, err := ncn.ParseGoss([]byte(a.Stdout))
@@ -68,7 +68,7 @@ func TestValidateAgrees(t *testing.T) {
 func TestDocsAgree(t *testing.T) {
 	l := newSSHFixture(t, fakes.Layout{Workers: 2})
 	const nevra = "docs-csm-1.5.12-1.noarch"
-	rpm := fakes.RPM("docs-csm", "1.5.12", "1", "noarch")
+	rpm := fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch")
 	sum := fmt.Sprintf("%x", sha256.Sum256(rpm))
 	both := func(name string, stdin []byte, args ...string) commandResult {
 		native := l.runNCNScript(t, l.world.Exec(), "ncn-w001", name, stdin, args...)
@@ -83,13 +83,13 @@ func TestDocsAgree(t *testing.T) {
 	require.Equal(t, "absent\n", look())
 
 	for _, node := range []string{"ncn-w001", "ncn-w002"} {
-		l.world.LockPackages(node, 0)
+		l.world.LockRPMDatabase(node, 0)
 	}
 	require.Equal(t, "installed\n", both("ncn.docs", rpm, "docs-csm", nevra, sum).Stdout)
 	require.Equal(t, "installed\n", look())
 	require.Equal(t, "absent\n", both("ncn.docs-status", nil, "docs-csm", "docs-csm-1.5.13-1.noarch").Stdout)
 	require.Equal(t, 65, both("ncn.docs", rpm, "docs-csm", "docs-csm-1.5.13-1.noarch", sum).Status, "another version than it was said to be")
-	for _, file := range l.world.Machine("ncn-w002").Files("/run/lifecycle/docs") {
+	for _, file := range l.world.Machine("ncn-w002").ListPathsUnder("/run/lifecycle/docs") {
 		require.Equal(t, "/run/lifecycle/docs", file, "nothing is left behind")
 	}
 }

@@ -29,7 +29,7 @@ type Config struct {
 	Sleep func(ctx context.Context, d time.Duration)
 	// MaxSessions is the maximum number of sessions per connection; 0 means 10, as in OpenSSH.
 	MaxSessions int
-	// Tick is the interval for calls of [fakes.Cluster.Advance]; 0 means 10 ms.
+	// Tick is the interval for calls of [fakes.Cluster.RunDueTimers]; 0 means 10 ms.
 	Tick time.Duration
 }
 
@@ -47,7 +47,7 @@ type Server struct {
 	closed    bool
 	listeners []net.Listener
 	conns     map[net.Conn]bool
-	boots     map[*fakes.Machine]bootSession
+	boots     map[*fakes.Machine]machineBoot
 	wg        sync.WaitGroup
 }
 
@@ -69,7 +69,7 @@ func Serve(cfg Config) (*Server, error) {
 	if cfg.Sleep == nil {
 		cfg.Sleep = func(ctx context.Context, d time.Duration) { sleepContext(ctx, min(d, 5*time.Millisecond)) }
 	}
-	s := &Server{cfg: cfg, addrs: map[string]string{}, procs: newProcessTable(), conns: map[net.Conn]bool{}, boots: map[*fakes.Machine]bootSession{}}
+	s := &Server{cfg: cfg, addrs: map[string]string{}, procs: newProcessTable(), conns: map[net.Conn]bool{}, boots: map[*fakes.Machine]machineBoot{}}
 	s.base, s.stop = context.WithCancel(context.Background())
 	for _, m := range cfg.Cluster.Machines() {
 		l, err := (&net.ListenConfig{}).Listen(s.base, "tcp", cfg.Addr)
@@ -113,10 +113,10 @@ func (s *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// advanceClusterLoop calls [fakes.Cluster.Advance] periodically, so that machines boot and go down without requests.
+// advanceClusterLoop calls [fakes.Cluster.RunDueTimers] periodically, so that machines boot and go down without requests.
 func (s *Server) advanceClusterLoop() {
 	for sleepContext(s.base, s.cfg.Tick) {
-		s.cfg.Cluster.Advance()
+		s.cfg.Cluster.RunDueTimers()
 	}
 }
 
@@ -155,17 +155,17 @@ func (s *Server) reportEvent(e Event) {
 	s.cfg.OnEvent(e)
 }
 
-// bootSession has a context that ends when the machine goes down.
-type bootSession struct {
+// machineBoot has a context that ends when the machine goes down.
+type machineBoot struct {
 	down <-chan struct{}
 	ctx  context.Context
 }
 
 // currentBoot returns the machine's present boot, and reports whether the machine is up.
-func (s *Server) currentBoot(m *fakes.Machine) (boot bootSession, up bool) {
-	down := m.Down() // call Down before Up, so that a shutdown between the calls is noticed
-	if !m.Up() {
-		return bootSession{}, false
+func (s *Server) currentBoot(m *fakes.Machine) (boot machineBoot, up bool) {
+	down := m.ShutdownChan() // call Down before Up, so that a shutdown between the calls is noticed
+	if !m.IsUp() {
+		return machineBoot{}, false
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -173,7 +173,7 @@ func (s *Server) currentBoot(m *fakes.Machine) (boot bootSession, up bool) {
 		return b, true
 	}
 	ctx, cancel := context.WithCancel(s.base)
-	s.boots[m] = bootSession{down, ctx}
+	s.boots[m] = machineBoot{down, ctx}
 	go func() {
 		defer cancel()
 		select {
@@ -186,7 +186,7 @@ func (s *Server) currentBoot(m *fakes.Machine) (boot bootSession, up bool) {
 
 // hasEnded reports whether the machine went down, or the server was closed. The context alone is not
 // enough, because another goroutine cancels it.
-func (b bootSession) hasEnded() bool {
+func (b machineBoot) hasEnded() bool {
 	select {
 	case <-b.down:
 		return true
@@ -195,8 +195,8 @@ func (b bootSession) hasEnded() bool {
 	}
 }
 
-// delayClose delays the end of Close until release is called. ok is false if the Server is closed.
-func (s *Server) delayClose() (release func(), ok bool) {
+// holdOpenUntilReleased delays the end of Close until release is called. ok is false if the Server is closed.
+func (s *Server) holdOpenUntilReleased() (release func(), ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {

@@ -151,7 +151,7 @@ func TestPowerLoss(t *testing.T) {
 	require.Contains(t, eventTypes(l), fakessh.Refused)
 
 	require.NoError(t, l.world.Power().Do(t.Context(), power.BMC{Name: "x", Host: "x3000c0s1b0"}, power.ActionOn))
-	require.Eventually(t, m.Up, time.Minute, time.Millisecond)
+	require.Eventually(t, m.IsUp, time.Minute, time.Millisecond)
 	res, err := l.runScript(t, "[ -e /tmp/after ] || echo clean")
 	require.NoError(t, err)
 	require.Equal(t, "clean\n", string(res.Stdout))
@@ -231,7 +231,7 @@ func TestCommandTextsAreConstant(t *testing.T) {
 	for _, text := range ncn.Scripts() {
 		known[fmt.Sprintf("%x", sha256.Sum256([]byte(text)))] = true
 	}
-	before := l.world.Machine("ncn-w001").Files("/")
+	before := l.world.Machine("ncn-w001").ListPathsUnder("/")
 	for _, arg := range []string{"; rm -rf /", "$(rm -rf /)", "`rm -rf /`", `"; rm -rf / #`, `'; rm -rf / #`, "-oProxyCommand=x", "*", "~", "日本語\u202e", strings.Repeat("a", 300), "a b\tc", `\`, "$IFS", ""} {
 		for _, name := range []string{"ncn.checksums", "ncn.backup"} {
 			a := runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), name, "", withCountPrefix(arg+"x")...)
@@ -240,7 +240,7 @@ func TestCommandTextsAreConstant(t *testing.T) {
 		}
 		require.Empty(t, runNamedCommand(t, l.exec, l.lookupNode(t, "ncn-w001"), "ncn.wipe-status", "", arg+"x").Kind)
 	}
-	require.Equal(t, before, l.world.Machine("ncn-w001").Files("/"))
+	require.Equal(t, before, l.world.Machine("ncn-w001").ListPathsUnder("/"))
 	for _, e := range l.recordedEvents() {
 		if e.Type == fakessh.Exec {
 			require.True(t, known[e.Sum], "%s is not one of the scripts", e.FirstLine)

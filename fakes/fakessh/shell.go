@@ -36,7 +36,7 @@ var errKilled = errors.New("killed by SIGPIPE")
 
 // runProgram interprets the program to its end, and returns its exit status.
 func (sh *shell) runProgram(p program, std streams) int {
-	file, err := parseScript(p.text, p.name)
+	file, err := parseAndSandboxScript(p.text, p.name)
 	if err != nil {
 		_, _ = fmt.Fprintf(std.err, "%s: %v\n", p.name, err)
 		return 2
@@ -48,11 +48,11 @@ func (sh *shell) runProgram(p program, std streams) int {
 		func(r *interp.Runner) error { r.Dir = "/"; return nil }, // interp.Dir would check the real directory
 		interp.StdIO(std.in, std.out, std.err),
 		func(r *interp.Runner) error { r.Params = p.args; return nil }, // interp.Params would parse options in them
-		interp.CallHandler(sh.filterBuiltin),
+		interp.CallHandler(sh.sandboxBuiltinCommand),
 		interp.ExecHandlers(func(interp.ExecHandlerFunc) interp.ExecHandlerFunc { return sh.execCommand }),
 		interp.OpenHandler(sh.openFile),
 		interp.StatHandler(sh.handleStat),
-		interp.AccessHandler(sh.checkAccess),
+		interp.AccessHandler(sh.checkFileExists),
 		interp.ReadDirHandler2(sh.readDir),
 	)
 	if err != nil {
@@ -74,8 +74,8 @@ func (sh *shell) runProgram(p program, std streams) int {
 	}
 }
 
-// parseScript parses a POSIX shell program, and refuses features that would access the real machine.
-func parseScript(text, name string) (*syntax.File, error) {
+// parseAndSandboxScript parses a POSIX shell program, and refuses features that would access the real machine.
+func parseAndSandboxScript(text, name string) (*syntax.File, error) {
 	file, err := syntax.NewParser(syntax.Variant(syntax.LangPOSIX)).Parse(strings.NewReader(text), name)
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func hasTildeUser(text string) bool {
 
 // sandboxEvalText checks and rewrites the argument of eval or trap, which the interpreter parses itself.
 func sandboxEvalText(text string) (string, error) {
-	if _, err := parseScript(text, "eval"); err != nil {
+	if _, err := parseAndSandboxScript(text, "eval"); err != nil {
 		return "", err
 	}
 	file, err := syntax.NewParser().Parse(strings.NewReader(text), "eval") // like the interpreter
@@ -144,12 +144,12 @@ func sandboxEvalText(text string) (string, error) {
 	return out.String(), nil
 }
 
-// refusedCommand is the name that filterBuiltin substitutes for a forbidden command. Scripts cannot contain this name.
+// refusedCommand is the name that sandboxBuiltinCommand substitutes for a forbidden command. Scripts cannot contain this name.
 const refusedCommand = "\x00refused"
 
-// filterBuiltin is called before each simple command, including the interpreter's built-in ones. Built-in commands that would access the
+// sandboxBuiltinCommand is called before each simple command, including the interpreter's built-in ones. Built-in commands that would access the
 // real machine are replaced or refused.
-func (sh *shell) filterBuiltin(ctx context.Context, args []string) ([]string, error) {
+func (sh *shell) sandboxBuiltinCommand(ctx context.Context, args []string) ([]string, error) {
 	hc := interp.HandlerCtx(ctx)
 	if isBrokenPipe(hc.Stdout) {
 		return nil, errKilled

@@ -43,7 +43,7 @@ func (h *inventory) addNode(n lifecycle.Node) {
 	sum := sha256.Sum256([]byte("mac " + n.XName))
 	h.components = append(h.components, Component{
 		ID: n.XName, Type: "Node", State: "Ready", Flag: "OK", Enabled: &enabled,
-		Role: "Management", SubRole: SubRole(n.Role), NID: json.Number(fmt.Sprint(100001 + i)), NetType: "Sling", Arch: "X86",
+		Role: "Management", SubRole: FormatSubRole(n.Role), NID: json.Number(fmt.Sprint(100001 + i)), NetType: "Sling", Arch: "X86",
 		FQDN: n.Name, MAC: []string{fmt.Sprintf("98:03:9b:%02x:%02x:%02x", sum[0], sum[1], sum[2])}, EndpointEnabled: true,
 	})
 	if h.addresses == nil {
@@ -52,8 +52,8 @@ func (h *inventory) addNode(n lifecycle.Node) {
 	h.addresses[fmt.Sprintf("10.252.%d.%d", 1+i/250, 4+i%250)] = n.XName
 }
 
-// SubRole returns a role in the spelling of HSM and SLS: "Master".
-func SubRole(r lifecycle.Role) string {
+// FormatSubRole returns a role in the spelling of HSM and SLS: "Master".
+func FormatSubRole(r lifecycle.Role) string {
 	if r == "" {
 		return ""
 	}
@@ -68,18 +68,18 @@ func (h *inventory) findComponent(match func(Component) bool) (Component, bool) 
 	return h.components[i], true
 }
 
-func (h *inventory) byName(name string) (Component, bool) {
+func (h *inventory) componentByXName(name string) (Component, bool) {
 	return h.findComponent(func(c Component) bool { return c.ID == name })
 }
 
-func (h *inventory) byMAC(mac string) (Component, bool) {
+func (h *inventory) componentByMAC(mac string) (Component, bool) {
 	same := func(m string) bool { return strings.EqualFold(m, mac) }
 	return h.findComponent(func(c Component) bool {
 		return !strings.EqualFold(c.State, "empty") && slices.ContainsFunc(c.MAC, same)
 	})
 }
 
-func (h *inventory) byNID(nid int64) (Component, bool) {
+func (h *inventory) componentByNID(nid int64) (Component, bool) {
 	return h.findComponent(func(c Component) bool { n, err := c.NID.Int64(); return err == nil && n == nid })
 }
 

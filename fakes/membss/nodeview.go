@@ -8,35 +8,37 @@ import (
 )
 
 // NodeView gives access to the boot script service's hardware inventory and entries while the service answers a node. A
-// NodeView is valid only inside the function that fakes.BootStore.Node calls.
+// NodeView is valid only inside the function that fakes.BootStore.WithNodeView calls.
 type NodeView struct{ s *Store }
 
-// View returns the NodeView of the store.
-func (s *Store) View() NodeView { return NodeView{s} }
+// NodeView returns the NodeView of the store.
+func (s *Store) NodeView() NodeView { return NodeView{s} }
 
 // Components returns the nodes in the hardware inventory.
 func (v NodeView) Components() []Component { return slices.Clone(v.s.hsm.components) }
 
-// FromFile reports whether the hardware inventory was loaded from a file, so that there is no HSM.
-func (v NodeView) FromFile() bool { return v.s.hsm.file }
+// IsInventoryFromFile reports whether the hardware inventory was loaded from a file, so that there is no HSM.
+func (v NodeView) IsInventoryFromFile() bool { return v.s.hsm.file }
 
-// ByName returns the component of that xname.
-func (v NodeView) ByName(xname string) (Component, bool) { return v.s.hsm.byName(xname) }
+// ComponentByXName returns the component of that xname.
+func (v NodeView) ComponentByXName(xname string) (Component, bool) {
+	return v.s.hsm.componentByXName(xname)
+}
 
-// ByMAC returns the component that has the MAC address, unless its slot is empty.
-func (v NodeView) ByMAC(mac string) (Component, bool) { return v.s.hsm.byMAC(mac) }
+// ComponentByMAC returns the component that has the MAC address, unless its slot is empty.
+func (v NodeView) ComponentByMAC(mac string) (Component, bool) { return v.s.hsm.componentByMAC(mac) }
 
-// ByNID returns the component of that NID.
-func (v NodeView) ByNID(nid int64) (Component, bool) { return v.s.hsm.byNID(nid) }
+// ComponentByNID returns the component of that NID.
+func (v NodeView) ComponentByNID(nid int64) (Component, bool) { return v.s.hsm.componentByNID(nid) }
 
-// XName returns the xname of the node with that IP address.
-func (v NodeView) XName(ip string) (string, bool) {
+// XNameByIP returns the xname of the node with that IP address.
+func (v NodeView) XNameByIP(ip string) (string, bool) {
 	xname, ok := v.s.hsm.addresses[ip]
 	return xname, ok
 }
 
-// Lookup returns the entry of the first name that has one. A name is that of a node or a role, or "Default".
-func (v NodeView) Lookup(names ...string) BootData {
+// FirstBootData returns the entry of the first name that has one. A name is that of a node or a role, or "Default".
+func (v NodeView) FirstBootData(names ...string) BootData {
 	for _, name := range names {
 		if d, ok := v.s.BootData(name); ok && name != "" {
 			return d
@@ -45,8 +47,8 @@ func (v NodeView) Lookup(names ...string) BootData {
 	return BootData{}
 }
 
-// Global returns the meta-data of "Global", which the service caches for up to a second.
-func (v NodeView) Global() map[string]any {
+// GlobalMetaData returns the meta-data of "Global", which the service caches for up to a second.
+func (v NodeView) GlobalMetaData() map[string]any {
 	if now := v.s.now().Unix(); v.s.global == nil || now > v.s.globalAt {
 		if d, ok := v.s.BootData("Global"); ok {
 			v.s.global, v.s.globalAt = d.CloudInit.MetaData, now
@@ -55,10 +57,10 @@ func (v NodeView) Global() map[string]any {
 	if len(v.s.global) == 0 {
 		return map[string]any{}
 	}
-	return cloneData(v.s.global)
+	return cloneViaJSON(v.s.global)
 }
 
-func cloneData(m map[string]any) map[string]any {
+func cloneViaJSON(m map[string]any) map[string]any {
 	var out map[string]any
 	b, _ := json.Marshal(m) // it came from JSON
 	_ = json.Unmarshal(b, &out)
@@ -68,8 +70,8 @@ func cloneData(m map[string]any) map[string]any {
 // RecordFetch records that the node fetched the endpoint now.
 func (v NodeView) RecordFetch(xname, endpoint string) { v.s.RecordFetch(xname, endpoint) }
 
-// InstanceID returns a new instance-id for cloud-init. The ID looks random, but is the same in each run of a test.
-func (v NodeView) InstanceID(prefix string) string {
+// NewInstanceID returns a new instance-id for cloud-init. The ID looks random, but is the same in each run of a test.
+func (v NodeView) NewInstanceID(prefix string) string {
 	if prefix == "" {
 		prefix = "default"
 	}

@@ -21,7 +21,7 @@ func (s *Store) PrepareHostPatch(host string, p BootParams) (store func(), err e
 // PhoneHomeParams returns the parameters that a node's phone-home call stores: the cloud-init data found under one of the names, with
 // the node's message.
 func (s *Store) PhoneHomeParams(message PhoneHome, names ...string) BootParams {
-	p := BootParams{Hosts: names[:1], CloudInit: NodeView{s}.Lookup(names...).CloudInit}
+	p := BootParams{Hosts: names[:1], CloudInit: NodeView{s}.FirstBootData(names...).CloudInit}
 	p.CloudInit.PhoneHome = message
 	return p
 }
@@ -46,14 +46,14 @@ func (s *Store) readForPatch(p BootParams) (map[string]bootRecord, error) {
 		}
 	}
 	for _, mac := range p.MACs {
-		if c, ok := s.hsm.byMAC(mac); ok {
+		if c, ok := s.hsm.componentByMAC(mac); ok {
 			if err := take(c.ID, mac); err != nil {
 				return nil, err
 			}
 		}
 	}
 	for _, nid := range p.NIDs {
-		if c, ok := s.hsm.byNID(int64(nid)); ok {
+		if c, ok := s.hsm.componentByNID(int64(nid)); ok {
 			if err := take(c.ID, fmt.Sprintf("nid%d", nid)); err != nil {
 				return nil, err
 			}

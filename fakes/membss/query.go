@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/bss"
 )
 
-func (s *Store) findAll(sel BootParams, stale bool) []BootParams {
+func (s *Store) findMatchingEntries(sel BootParams, stale bool) []BootParams {
 	var found []BootParams
 	for _, i := range s.listImages(kernelImage) {
 		if i.path == sel.Kernel {
@@ -35,15 +35,15 @@ func (s *Store) findAll(sel BootParams, stale bool) []BootParams {
 		return found
 	}
 	for _, host := range slices.Sorted(maps.Keys(s.hosts)) {
-		if c, _ := s.hsm.byName(host); isSelected(rest, sel, host, c) {
+		if c, _ := s.hsm.componentByXName(host); isComponentSelected(rest, sel, host, c) {
 			found = append(found, s.hosts[host].toParams(host))
 		}
 	}
 	return found
 }
 
-// isSelected reports whether one of the names, MAC addresses or NIDs is that of component c.
-func isSelected(names []string, sel BootParams, host string, c Component) bool {
+// isComponentSelected reports whether one of the names, MAC addresses or NIDs is that of component c.
+func isComponentSelected(names []string, sel BootParams, host string, c Component) bool {
 	if slices.ContainsFunc(names, func(n string) bool { return n == c.FQDN && n != "" }) {
 		return true
 	}
@@ -84,20 +84,20 @@ func (s *Store) ResolveHosts(p BootParams) []string {
 		hosts = p.Hosts
 	case len(p.MACs) > 0:
 		for _, mac := range p.MACs {
-			c, _ := s.hsm.byMAC(mac)
+			c, _ := s.hsm.componentByMAC(mac)
 			hosts = append(hosts, cmp.Or(c.ID, mac))
 		}
 	default:
 		for _, nid := range p.NIDs {
-			c, _ := s.hsm.byNID(int64(nid))
+			c, _ := s.hsm.componentByNID(int64(nid))
 			hosts = append(hosts, cmp.Or(c.ID, fmt.Sprintf("nid%d", nid)))
 		}
 	}
 	return hosts
 }
 
-// FindExisting returns the first host or image in p that has an entry already, or "".
-func (s *Store) FindExisting(p BootParams) string {
+// FirstExistingName returns the first host or image in p that has an entry already, or "".
+func (s *Store) FirstExistingName(p BootParams) string {
 	switch {
 	case len(p.Hosts) > 0 || len(p.MACs) > 0 || len(p.NIDs) > 0:
 		for i, host := range s.ResolveHosts(p) {
@@ -146,7 +146,7 @@ func (s *Store) All() []BootParams {
 
 // Find returns the entries that sel names. An empty result is a NotFound [Error], or an Invalid one for an empty sel.
 func (s *Store) Find(sel BootParams, stale bool) ([]BootParams, error) {
-	found := s.findAll(sel, stale)
+	found := s.findMatchingEntries(sel, stale)
 	if found == nil {
 		return nil, notFoundError(sel)
 	}
@@ -156,9 +156,9 @@ func (s *Store) Find(sel BootParams, stale bool) ([]BootParams, error) {
 // LastFetch returns when the host last fetched the endpoint, in Unix seconds, or 0 if it never did.
 func (s *Store) LastFetch(host, endpoint string) int64 { return s.fetches[fetchKey(host, endpoint)] }
 
-// History returns the fetches of all nodes, of a name, or of a name and an endpoint. An endpoint without a name is an
+// EndpointHistory returns the fetches of all nodes, of a name, or of a name and an endpoint. An endpoint without a name is an
 // Internal [Error].
-func (s *Store) History(name, endpoint string) ([]EndpointAccess, error) {
+func (s *Store) EndpointHistory(name, endpoint string) ([]EndpointAccess, error) {
 	lines := []EndpointAccess{}
 	switch {
 	case name == "" && endpoint != "":

@@ -72,9 +72,9 @@ func fetchKey(xname, endpoint string) string { return xname + "/" + endpoint }
 // AddNode adds the node to the hardware inventory, and writes the entry of a newly installed node.
 func (s *Store) AddNode(n lifecycle.Node, params string, image bss.Image) {
 	s.hsm.addNode(n)
-	s.Seed(n.XName, BootParams{
+	s.PutInitialEntry(n.XName, BootParams{
 		Params: params,
-		Kernel: image.Kernel(), Initrd: image.Initrd(),
+		Kernel: image.KernelURL(), Initrd: image.InitrdURL(),
 		CloudInit: CloudInit{
 			MetaData: map[string]any{"local-hostname": n.Name, "shasta-role": "ncn-" + string(n.Role), "xname": n.XName},
 			UserData: map[string]any{"hostname": n.Name},
@@ -82,14 +82,14 @@ func (s *Store) AddNode(n lifecycle.Node, params string, image bss.Image) {
 	})
 }
 
-// Seed stores an initial entry with a new token. Stale reads never see the state before it.
-func (s *Store) Seed(host string, p BootParams) {
-	s.Put(host, p, s.NewToken())
+// PutInitialEntry stores an initial entry with a new token. Stale reads never see the state before it.
+func (s *Store) PutInitialEntry(host string, p BootParams) {
+	s.Put(host, p, s.NewReferralToken())
 	delete(s.before, host)
 }
 
-// CommandLine returns the host's kernel command line: the host's own parameters, followed by those of its kernel and initrd.
-func (s *Store) CommandLine(xname string) (string, bool) {
+// KernelCommandLine returns the host's kernel command line: the host's own parameters, followed by those of its kernel and initrd.
+func (s *Store) KernelCommandLine(xname string) (string, bool) {
 	d, ok := s.BootData(xname)
 	return d.CommandLine(), ok
 }
@@ -122,7 +122,7 @@ func (s *Store) readRecord(host string, stale bool) (bootRecord, bool) {
 	return r, ok
 }
 
-func (s *Store) savePrevious(host string) {
+func (s *Store) saveForStaleReads(host string) {
 	s.before[host] = nil
 	if r, ok := s.hosts[host]; ok {
 		s.before[host] = &r
@@ -132,14 +132,14 @@ func (s *Store) savePrevious(host string) {
 // Put replaces the whole entry of a host.
 func (s *Store) Put(host string, p BootParams, token string) {
 	s.AddImages(p)
-	s.savePrevious(host)
+	s.saveForStaleReads(host)
 	s.hosts[host] = bootRecord{p.Params, p.Kernel, p.Initrd, encodeCloudInit(p.CloudInit), token}
 }
 
 // writeIfChanged stores the result of a merge, unless the record is unchanged, as in hms-bss.
 func (s *Store) writeIfChanged(host string, old, changed bootRecord) {
 	if old != changed {
-		s.savePrevious(host)
+		s.saveForStaleReads(host)
 		s.hosts[host] = changed
 	}
 }
@@ -176,8 +176,8 @@ func (s *Store) listImages(kind string) []bootImage {
 	return list
 }
 
-// NewToken returns a new referral token. Tokens look random, but are the same in each run of a test.
-func (s *Store) NewToken() string {
+// NewReferralToken returns a new referral token. Tokens look random, but are the same in each run of a test.
+func (s *Store) NewReferralToken() string {
 	s.tokens++
 	return stableid.UUID("bss-referral-token", s.tokens)
 }
@@ -225,30 +225,30 @@ func (s *Store) toEntry(host string, r bootRecord) bss.Entry {
 		}
 		s.decoded[r.cloudInit] = ci
 	}
-	ci.MetaData, ci.UserData = cloneMap(ci.MetaData), cloneMap(ci.UserData)
+	ci.MetaData, ci.UserData = deepCopyMap(ci.MetaData), deepCopyMap(ci.UserData)
 	return bss.Entry{Hosts: []string{host}, Params: r.params, Kernel: r.kernel, Initrd: r.initrd, CloudInit: ci}
 }
 
-func cloneMap(m map[string]any) map[string]any {
+func deepCopyMap(m map[string]any) map[string]any {
 	if m == nil {
 		return nil
 	}
-	return cloneValue(m).(map[string]any)
+	return deepCopyJSONValue(m).(map[string]any)
 }
 
-// cloneValue returns a deep copy of a decoded JSON value.
-func cloneValue(v any) any {
+// deepCopyJSONValue returns a deep copy of a decoded JSON value.
+func deepCopyJSONValue(v any) any {
 	switch v := v.(type) {
 	case map[string]any:
 		out := make(map[string]any, len(v))
 		for key, member := range v {
-			out[key] = cloneValue(member)
+			out[key] = deepCopyJSONValue(member)
 		}
 		return out
 	case []any:
 		out := make([]any, len(v))
 		for i, element := range v {
-			out[i] = cloneValue(element)
+			out[i] = deepCopyJSONValue(element)
 		}
 		return out
 	}
@@ -260,7 +260,7 @@ func (s *Store) Delete(p BootParams) error {
 	var first error
 	hosts := slices.Clone(p.Hosts)
 	for _, mac := range p.MACs {
-		if c, ok := s.hsm.byMAC(mac); ok {
+		if c, ok := s.hsm.componentByMAC(mac); ok {
 			hosts = append(hosts, c.ID)
 		}
 	}
@@ -269,7 +269,7 @@ func (s *Store) Delete(p BootParams) error {
 		if _, ok := s.hosts[host]; !ok && first == nil {
 			first = &Error{lifecycle.Invalid, fmt.Sprintf("Key %s deletion: Key /params/%s does not exist", host, host)}
 		}
-		s.savePrevious(host)
+		s.saveForStaleReads(host)
 		delete(s.hosts, host)
 	}
 	delete(s.images, imageKey(kernelImage, p.Kernel))
@@ -287,24 +287,24 @@ func (s *Store) Delete(p BootParams) error {
 	return first
 }
 
-// Load stores the entries of a dump. Entries of other hosts stay.
-func (s *Store) Load(dump []BootParams) {
+// LoadDump stores the entries of a dump. Entries of other hosts stay.
+func (s *Store) LoadDump(dump []BootParams) {
 	for _, p := range dump {
 		if len(p.Hosts) == 0 {
 			s.SetImageParams(p)
 			continue
 		}
-		token := s.NewToken()
+		token := s.NewReferralToken()
 		for _, host := range p.Hosts {
 			s.Put(host, p, token)
 			delete(s.before, host)
 		}
 	}
-	s.dropImages(dump)
+	s.dropUnusedImages(dump)
 }
 
-// dropImages removes the images that no host boots and the dump does not have.
-func (s *Store) dropImages(dump []BootParams) {
+// dropUnusedImages removes the images that no host boots and the dump does not have.
+func (s *Store) dropUnusedImages(dump []BootParams) {
 	used := map[string]bool{}
 	for _, p := range dump {
 		used[imageKey(kernelImage, p.Kernel)], used[imageKey(initrdImage, p.Initrd)] = true, true

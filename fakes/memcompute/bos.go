@@ -51,8 +51,8 @@ type bosSession struct {
 // bosTimeFormat is BOS's format of times, without a time zone.
 const bosTimeFormat = "2006-01-02T15:04:05"
 
-// BootTemplate returns the groups of a session template, and "Valid" or the reason why it is invalid, for HTTP servers. An unknown template is NotFound.
-func (st Store) BootTemplate(ctx context.Context, name string) (groups []string, verdict string, err error) {
+// TemplateGroupsAndValidity returns the groups of a session template, and "Valid" or the reason why it is invalid, for HTTP servers. An unknown template is NotFound.
+func (st Store) TemplateGroupsAndValidity(ctx context.Context, name string) (groups []string, verdict string, err error) {
 	c := st.c
 	err = c.env.RunCall(ctx, simenv.Call{Op: OpBOSRead}, func(*simenv.Call) error {
 		var ok bool
@@ -65,8 +65,8 @@ func (st Store) BootTemplate(ctx context.Context, name string) (groups []string,
 	return groups, verdict, err
 }
 
-// StartBoot creates a session that reboots nodes, for HTTP servers. An existing session of that name is a Conflict.
-func (st Store) StartBoot(ctx context.Context, name, template, limit string) (BOSSession, error) {
+// CreateRebootSession creates a session that reboots nodes, for HTTP servers. An existing session of that name is a Conflict.
+func (st Store) CreateRebootSession(ctx context.Context, name, template, limit string) (BOSSession, error) {
 	c := st.c
 	var s BOSSession
 	err := c.env.RunCall(ctx, simenv.Call{Op: OpBOSStart, Writes: true, Detail: name}, func(*simenv.Call) error {
@@ -120,13 +120,13 @@ func (c *Cluster) setUpBOSSession(b *bosSession) {
 	for _, n := range b.nodes {
 		c.env.ScheduleAfter(c.env.ScaleByPace(bosPollInterval), func() { n.rebootByBOS(b) })
 	}
-	c.env.ScheduleAfter(c.env.ScaleByPace(bosPollInterval), func() { c.pollBOSSession(b) })
+	c.env.ScheduleAfter(c.env.ScaleByPace(bosPollInterval), func() { c.completeSessionWhenNodesDone(b) })
 }
 
-// pollBOSSession ends a session when BOS has finished all its nodes.
-func (c *Cluster) pollBOSSession(b *bosSession) {
+// completeSessionWhenNodesDone ends a session when BOS has finished all its nodes.
+func (c *Cluster) completeSessionWhenNodesDone(b *bosSession) {
 	if slices.ContainsFunc(b.nodes, func(n *computeNode) bool { return n.bos.Session == b.Name && n.bos.Enabled }) {
-		c.env.ScheduleAfter(c.env.ScaleByPace(bosPollInterval), func() { c.pollBOSSession(b) })
+		c.env.ScheduleAfter(c.env.ScaleByPace(bosPollInterval), func() { c.completeSessionWhenNodesDone(b) })
 		return
 	}
 	b.markComplete(c, nil)
@@ -161,7 +161,7 @@ func (n *computeNode) rebootByBOS(b *bosSession) {
 		return
 	}
 	n.c.env.ScheduleAfter(n.c.env.ScaleByPace(computeShutdown), func() {
-		n.stopSystem() // a shutdown cannot be canceled
+		n.shutDownAndKillJob() // a shutdown cannot be canceled
 		if n.bos.Session != b.Name || !n.bos.Enabled {
 			return
 		}
@@ -251,9 +251,9 @@ func (c *Cluster) BOS() crus.Boot { return bosClient{c} }
 
 type bosClient struct{ c *Cluster }
 
-// Check implements [crus.Boot].
-func (f bosClient) Check(ctx context.Context, template string, xnames []string) error {
-	groups, verdict, err := f.c.Store().BootTemplate(ctx, template)
+// CheckCanBoot implements [crus.Boot].
+func (f bosClient) CheckCanBoot(ctx context.Context, template string, xnames []string) error {
+	groups, verdict, err := f.c.Store().TemplateGroupsAndValidity(ctx, template)
 	if err != nil {
 		return err
 	}
@@ -262,7 +262,7 @@ func (f bosClient) Check(ctx context.Context, template string, xnames []string) 
 	}
 	covered := map[string]bool{}
 	for _, label := range groups {
-		for _, x := range f.c.Admin().Group(label) {
+		for _, x := range f.c.Admin().GroupMembers(label) {
 			covered[x] = true
 		}
 	}
@@ -277,7 +277,7 @@ func (f bosClient) Start(ctx context.Context, id, template string, xnames []stri
 	if len(xnames) == 0 {
 		return lifecycle.OpErrorf(lifecycle.Invalid, "fakes.BOS", "no nodes are selected")
 	}
-	_, err := f.c.Store().StartBoot(ctx, id+"-"+stableid.UUID(xnames)[:8], template, strings.Join(xnames, ","))
+	_, err := f.c.Store().CreateRebootSession(ctx, id+"-"+stableid.UUID(xnames)[:8], template, strings.Join(xnames, ","))
 	if lifecycle.KindOf(err) == lifecycle.Conflict {
 		return nil
 	}

@@ -127,8 +127,8 @@ func New(env simenv.Env, cfg Config) *Cluster {
 	return c
 }
 
-// stopSystem ends the node's system and job.
-func (n *computeNode) stopSystem() {
+// shutDownAndKillJob ends the node's system and job.
+func (n *computeNode) shutDownAndKillJob() {
 	if job := n.slurm.job; job != "" {
 		n.c.killedJobs = append(n.c.killedJobs, job)
 		n.c.env.AddViolation("I8", "the job %s was ended by a reboot of %s", job, n.xname)
@@ -144,12 +144,12 @@ func (n *computeNode) finishBoot(since time.Time) {
 	n.up, n.since = true, since.Truncate(time.Second)
 	n.boots++
 	if n.fault != NeverRegisters {
-		n.registerAfterBoot()
+		n.registerAsDownAfterBoot()
 	}
 }
 
-// withState calls f with the lock held.
-func (w *Admin) withState(f func(*Cluster)) {
+// withLockedCluster calls f with the lock held.
+func (w *Admin) withLockedCluster(f func(*Cluster)) {
 	w.c.env.Lock()
 	defer w.c.env.Unlock()
 	w.c.env.RunDueTimers()
@@ -158,7 +158,7 @@ func (w *Admin) withState(f func(*Cluster)) {
 
 // withNode calls f with the node of that xname; fakes.Cluster.Check reports an unknown xname.
 func (w *Admin) withNode(xname string, f func(*computeNode)) {
-	w.withState(func(all *Cluster) {
+	w.withLockedCluster(func(all *Cluster) {
 		n := all.byID[xname]
 		if n == nil {
 			w.c.env.AddViolation("the test", "there is no compute node %s", xname)
@@ -170,7 +170,7 @@ func (w *Admin) withNode(xname string, f func(*computeNode)) {
 
 // Nodes returns the xnames of all compute nodes.
 func (w *Admin) Nodes() (xnames []string) {
-	w.withState(func(all *Cluster) {
+	w.withLockedCluster(func(all *Cluster) {
 		for _, n := range all.nodes {
 			xnames = append(xnames, n.xname)
 		}
@@ -178,8 +178,8 @@ func (w *Admin) Nodes() (xnames []string) {
 	return xnames
 }
 
-// Image returns the template of the node's last boot.
-func (w *Admin) Image(xname string) (image string) {
+// LastBootedImage returns the template of the node's last boot.
+func (w *Admin) LastBootedImage(xname string) (image string) {
 	w.withNode(xname, func(n *computeNode) { image = n.image })
 	return image
 }
@@ -200,55 +200,55 @@ func (w *Admin) SetBootTime(xname string, d time.Duration) {
 	w.withNode(xname, func(n *computeNode) { n.bootTime = d })
 }
 
-// Disable marks the node as disabled in HSM, so that BOS leaves it out.
-func (w *Admin) Disable(xname string) { w.SetBootFault(xname, disabledInHSM) }
+// DisableInHSM marks the node as disabled in HSM, so that BOS leaves it out.
+func (w *Admin) DisableInHSM(xname string) { w.SetBootFault(xname, disabledInHSM) }
 
 // PowerOff turns a node off, also during a job.
 func (w *Admin) PowerOff(xname string) {
-	w.withNode(xname, func(n *computeNode) { n.slurm.job = ""; n.stopSystem() })
+	w.withNode(xname, func(n *computeNode) { n.slurm.job = ""; n.shutDownAndKillJob() })
 }
 
 // CreateGroup creates a group in HSM, or replaces its members.
 func (w *Admin) CreateGroup(label string, xnames ...string) {
-	w.withState(func(all *Cluster) { all.groups[label] = slices.Clone(xnames) })
+	w.withLockedCluster(func(all *Cluster) { all.groups[label] = slices.Clone(xnames) })
 }
 
-// Group returns the members of a group, sorted.
-func (w *Admin) Group(label string) (xnames []string) {
-	w.withState(func(all *Cluster) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
+// GroupMembers returns the members of a group, sorted.
+func (w *Admin) GroupMembers(label string) (xnames []string) {
+	w.withLockedCluster(func(all *Cluster) { xnames = slices.Sorted(slices.Values(all.groups[label])) })
 	return xnames
 }
 
-// CreateTemplate creates a session template in BOS for the nodes of these groups.
-func (w *Admin) CreateTemplate(name string, groups ...string) {
-	w.withState(func(all *Cluster) { all.templates[name] = groups })
+// CreateBOSTemplate creates a session template in BOS for the nodes of these groups.
+func (w *Admin) CreateBOSTemplate(name string, groups ...string) {
+	w.withLockedCluster(func(all *Cluster) { all.templates[name] = groups })
 }
 
-// BreakTemplate makes BOS report a template as invalid with the message why, and refuse sessions with it.
-func (w *Admin) BreakTemplate(name, why string) {
-	w.withState(func(all *Cluster) { all.templateErrors[name] = why })
+// MarkTemplateInvalid makes BOS report a template as invalid with the message why, and refuse sessions with it.
+func (w *Admin) MarkTemplateInvalid(name, why string) {
+	w.withLockedCluster(func(all *Cluster) { all.templateErrors[name] = why })
 }
 
 // StallBOS stops the operators of BOS for a time: new sessions stay pending.
 func (w *Admin) StallBOS(d time.Duration) {
-	w.withState(func(all *Cluster) { all.bosStalledUntil = w.c.env.Now().Add(d) })
+	w.withLockedCluster(func(all *Cluster) { all.bosStalledUntil = w.c.env.Now().Add(d) })
 }
 
 // BootSessionCount returns the number of sessions in BOS.
 func (w *Admin) BootSessionCount() (count int) {
-	w.withState(func(all *Cluster) { count = len(all.sessions) })
+	w.withLockedCluster(func(all *Cluster) { count = len(all.sessions) })
 	return count
 }
 
 // KilledJobs returns the IDs of the jobs that a reboot has killed.
 func (w *Admin) KilledJobs() (jobs []string) {
-	w.withState(func(all *Cluster) { jobs = slices.Clone(all.killedJobs) })
+	w.withLockedCluster(func(all *Cluster) { jobs = slices.Clone(all.killedJobs) })
 	return jobs
 }
 
-// MaxUnavailable returns the maximum number of nodes that were drained for upgrades at the same time.
-func (w *Admin) MaxUnavailable() (most int) {
-	w.withState(func(all *Cluster) { most = all.maxUnavailable })
+// PeakDrainedNodes returns the maximum number of nodes that were drained for upgrades at the same time.
+func (w *Admin) PeakDrainedNodes() (most int) {
+	w.withLockedCluster(func(all *Cluster) { most = all.maxUnavailable })
 	return most
 }
 

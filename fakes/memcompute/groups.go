@@ -28,9 +28,9 @@ func (f groupsClient) Members(ctx context.Context, label string) ([]string, erro
 	return list, err
 }
 
-// ChangeGroup adds a node to a group, or removes the node, for HTTP servers. Errors: Conflict for adding a member again,
+// SetGroupMembership adds a node to a group, or removes the node, for HTTP servers. Errors: Conflict for adding a member again,
 // NotFound for removing a node that is not a member, and for an unknown group.
-func (st Store) ChangeGroup(ctx context.Context, label, xname string, in bool) error {
+func (st Store) SetGroupMembership(ctx context.Context, label, xname string, in bool) error {
 	c := st.c
 	return c.env.RunCall(ctx, simenv.Call{Op: OpGroupChange, Name: label, Writes: true, Detail: xname}, func(*simenv.Call) error {
 		members, ok := c.groups[label]
@@ -60,7 +60,7 @@ func (f groupsClient) setMembership(ctx context.Context, label string, xnames []
 		if slices.Contains(is, x) == in {
 			continue
 		}
-		if err := f.c.Store().ChangeGroup(ctx, label, x, in); err != nil {
+		if err := f.c.Store().SetGroupMembership(ctx, label, x, in); err != nil {
 			return err
 		}
 	}

@@ -49,7 +49,7 @@ func (f powerController) Do(ctx context.Context, b power.BMC, a power.Action) er
 			f.c.env.ScheduleAfter(f.c.cfg.PowerDelay, func() {
 				if n.up || n.booting {
 					n.booting = false
-					n.stopSystem()
+					n.shutDownAndKillJob()
 				}
 			})
 		case a == power.ActionOn:
@@ -89,8 +89,8 @@ func (n *computeNode) powerOn() {
 	})
 }
 
-// Boot implements [power.Controller].
-func (f powerController) Boot(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
+// BootOverride implements [power.Controller].
+func (f powerController) BootOverride(ctx context.Context, b power.BMC) (boot power.Boot, err error) {
 	err = f.withNode(ctx, b, simenv.Call{Op: OpPowerBoot}, func(n *computeNode) error {
 		boot = n.boot
 		return nil

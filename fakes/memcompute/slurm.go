@@ -63,7 +63,7 @@ func (n *computeNode) scheduleNotResponding() {
 	n.c.env.ScheduleAfter(n.c.env.ScaleByPace(slurmTimeout), gone(func() {
 		n.slurm.notResponding, n.slurm.down = true, true
 		if n.slurm.reason == "" {
-			n.slurm.reason = n.c.stampSlurmReason("Not responding")
+			n.slurm.reason = n.c.reasonWithUserAndTime("Not responding")
 		}
 	}))
 }
@@ -77,12 +77,12 @@ func (n *computeNode) registerWithSlurm() {
 	n.startNextJob()
 }
 
-// registerAfterBoot sets the node down, as slurmctld does with its default ReturnToService=0
+// registerAsDownAfterBoot sets the node down, as slurmctld does with its default ReturnToService=0
 // (validate_node_specs in src/slurmctld/node_mgr.c).
-func (n *computeNode) registerAfterBoot() {
+func (n *computeNode) registerAsDownAfterBoot() {
 	s := &n.slurm
 	if s.down = true; s.reason == "" || strings.HasPrefix(s.reason, "Not responding") {
-		s.reason = n.c.stampSlurmReason("Node unexpectedly rebooted")
+		s.reason = n.c.reasonWithUserAndTime("Node unexpectedly rebooted")
 	}
 	n.registerWithSlurm()
 }
@@ -108,7 +108,7 @@ func (n *computeNode) startNextJob() {
 	})
 }
 
-func (c *Cluster) stampSlurmReason(reason string) string {
+func (c *Cluster) reasonWithUserAndTime(reason string) string {
 	return fmt.Sprintf("%s [root@%s]", reason, c.env.EventTime().UTC().Format(bosTimeFormat))
 }
 
@@ -131,8 +131,8 @@ func (s *slurmNode) isDrainedForUpgrade() bool {
 	return s.drained == "DRAIN" && strings.HasPrefix(s.reason, "rolling-upgrade")
 }
 
-// updateSlurmState simulates `scontrol update` for one node, and returns the text of Slurm's error, or "".
-func (n *computeNode) updateSlurmState(state, reason string) string {
+// applyScontrolUpdate simulates `scontrol update` for one node, and returns the text of Slurm's error, or "".
+func (n *computeNode) applyScontrolUpdate(state, reason string) string {
 	s := &n.slurm
 	switch state {
 	case "DRAIN", "FAIL", "DOWN":
@@ -140,11 +140,11 @@ func (n *computeNode) updateSlurmState(state, reason string) string {
 			return "You must specify a reason when DOWNING or DRAINING a node. Request denied"
 		}
 		if state == "DOWN" {
-			s.down, s.reason = true, n.c.stampSlurmReason(reason)
+			s.down, s.reason = true, n.c.reasonWithUserAndTime(reason)
 			return ""
 		}
 		if s.drained != state || strings.Split(s.reason, " [")[0] != reason { // an unchanged reason keeps its time
-			n.setDrainState(state, n.c.stampSlurmReason(reason))
+			n.setDrainState(state, n.c.reasonWithUserAndTime(reason))
 		}
 		return ""
 	case "UNDRAIN": // update_node in src/slurmctld/node_mgr.c
@@ -254,7 +254,7 @@ func (c *Cluster) RunScontrol(args []string, stdout, stderr io.Writer) (status i
 	for name := range strings.SplitSeq(strings.TrimPrefix(args[1], "NodeName="), ",") {
 		if n := c.byName[name]; n == nil {
 			said = "slurm_update error: Invalid node name specified"
-		} else if text := n.updateSlurmState(state, reason); text != "" {
+		} else if text := n.applyScontrolUpdate(state, reason); text != "" {
 			said = text // the other nodes are still changed
 		}
 	}
@@ -311,8 +311,8 @@ func (f slurmClient) forEachNode(ctx context.Context, op string, xnames []string
 	})
 }
 
-// Partition implements [crus.WLM]. All nodes are in the partition batch.
-func (f slurmClient) Partition(ctx context.Context, name string) ([]string, error) {
+// PartitionNodes implements [crus.WLM]. All nodes are in the partition batch.
+func (f slurmClient) PartitionNodes(ctx context.Context, name string) ([]string, error) {
 	if err := f.forEachNode(ctx, OpSlurmRead, nil, nil); err != nil {
 		return nil, err
 	}
@@ -322,8 +322,8 @@ func (f slurmClient) Partition(ctx context.Context, name string) ([]string, erro
 	return f.c.Admin().Nodes(), nil
 }
 
-// Nodes implements [crus.WLM].
-func (f slurmClient) Nodes(ctx context.Context, xnames []string) ([]crus.Node, error) {
+// NodeStates implements [crus.WLM].
+func (f slurmClient) NodeStates(ctx context.Context, xnames []string) ([]crus.Node, error) {
 	nodes := make([]crus.Node, 0, len(xnames))
 	err := f.forEachNode(ctx, OpSlurmRead, xnames, func(n *computeNode) string {
 		s := &n.slurm
@@ -344,7 +344,7 @@ func (f slurmClient) Nodes(ctx context.Context, xnames []string) ([]crus.Node, e
 
 // Drain implements [crus.WLM].
 func (f slurmClient) Drain(ctx context.Context, xnames []string, reason string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("DRAIN", reason) })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.applyScontrolUpdate("DRAIN", reason) })
 }
 
 // Resume implements [crus.WLM].
@@ -353,23 +353,23 @@ func (f slurmClient) Resume(ctx context.Context, xnames []string) error {
 		if n.slurm.drained == "" && !n.slurm.down {
 			return ""
 		}
-		return n.updateSlurmState("RESUME", "")
+		return n.applyScontrolUpdate("RESUME", "")
 	})
 }
 
 // Undrain implements [crus.WLM].
 func (f slurmClient) Undrain(ctx context.Context, xnames []string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("UNDRAIN", "") })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.applyScontrolUpdate("UNDRAIN", "") })
 }
 
 // Fail implements [crus.WLM].
 func (f slurmClient) Fail(ctx context.Context, xnames []string, reason string) error {
-	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.updateSlurmState("FAIL", reason) })
+	return f.forEachNode(ctx, OpSlurmUpdate, xnames, func(n *computeNode) string { return n.applyScontrolUpdate("FAIL", reason) })
 }
 
-// KeepBusy keeps all available nodes busy with jobs of that length, one after the other. A length of 0 starts no more jobs.
-func (w *Admin) KeepBusy(length time.Duration) {
-	w.withState(func(all *Cluster) {
+// KeepAllNodesBusy keeps all available nodes busy with jobs of that length, one after the other. A length of 0 starts no more jobs.
+func (w *Admin) KeepAllNodesBusy(length time.Duration) {
+	w.withLockedCluster(func(all *Cluster) {
 		all.jobLength = length
 		for _, n := range all.nodes {
 			n.startNextJob()
@@ -385,26 +385,26 @@ func (w *Admin) RunJobs(xname string, lengths ...time.Duration) {
 	})
 }
 
-// SetDown sets an idle node down on behalf of an administrator.
-func (w *Admin) SetDown(xname, reason string) {
-	w.withNode(xname, func(n *computeNode) { n.updateSlurmState("DOWN", reason) })
+// SetDownInSlurm sets an idle node down on behalf of an administrator.
+func (w *Admin) SetDownInSlurm(xname, reason string) {
+	w.withNode(xname, func(n *computeNode) { n.applyScontrolUpdate("DOWN", reason) })
 }
 
 // Drain drains a node on behalf of an administrator.
 func (w *Admin) Drain(xname, reason string) {
-	w.withNode(xname, func(n *computeNode) { n.updateSlurmState("DRAIN", reason) })
+	w.withNode(xname, func(n *computeNode) { n.applyScontrolUpdate("DRAIN", reason) })
 }
 
-// State returns the node's state and reason in `scontrol show node`.
-func (w *Admin) State(xname string) (state, reason string) {
+// SlurmState returns the node's state and reason in `scontrol show node`.
+func (w *Admin) SlurmState(xname string) (state, reason string) {
 	w.withNode(xname, func(n *computeNode) { state, reason = n.slurm.formatState(), n.slurm.reason })
 	return state, reason
 }
 
-// KillSlurm kills slurmctld, which restarts after the time away. Drains of the last 5 seconds are lost, and nodes are unknown
+// KillAndRestartSlurmctld kills slurmctld, which restarts after the time away. Drains of the last 5 seconds are lost, and nodes are unknown
 // until they register again. Jobs continue.
-func (w *Admin) KillSlurm(away time.Duration) {
-	w.withState(func(all *Cluster) {
+func (w *Admin) KillAndRestartSlurmctld(away time.Duration) {
+	w.withLockedCluster(func(all *Cluster) {
 		now := w.c.env.Now()
 		all.slurmDownUntil = now.Add(away)
 		for _, n := range all.nodes {

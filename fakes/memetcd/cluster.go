@@ -62,15 +62,15 @@ const (
 func New(nodes ...etcd.Member) *Cluster {
 	c := &Cluster{nodes: map[string]*nodeState{}}
 	for _, n := range nodes {
-		id := c.newID()
+		id := c.newMemberID()
 		c.members = append(c.members, etcd.Member{ID: id, Name: n.Name, Peer: n.Peer})
 		c.nodes[n.Name] = &nodeState{peer: n.Peer, data: id, running: true}
 	}
 	return c
 }
 
-// newID returns an ID that does not fit into a JSON number, like most real IDs.
-func (c *Cluster) newID() uint64 {
+// newMemberID returns an ID that does not fit into a JSON number, like most real IDs.
+func (c *Cluster) newMemberID() uint64 {
 	c.ids++
 	return c.ids*0x9e3779b97f4a7c15 | 1<<63 | 1
 }
@@ -108,11 +108,11 @@ func (c *Cluster) ReplaceMember(node string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := c.nodes[node]
-	if n == nil || n.data != 0 || c.countConnected() <= len(c.nodes)/2 {
+	if n == nil || n.data != 0 || c.countConnectedMembers() <= len(c.nodes)/2 {
 		return
 	}
 	c.members = slices.DeleteFunc(slices.Clone(c.members), func(m etcd.Member) bool { return m.Peer == n.peer })
-	c.members = append(c.members, etcd.Member{ID: c.newID(), Peer: n.peer})
+	c.members = append(c.members, etcd.Member{ID: c.newMemberID(), Peer: n.peer})
 }
 
 // Stop ends the process on a node, like power-off.
@@ -154,10 +154,10 @@ func (c *Cluster) findNode(name string) (*nodeState, error) {
 
 // Members implements [etcd.Cluster].
 func (c *Cluster) Members(ctx context.Context) (members []etcd.Member, err error) {
-	err = c.runCall(ctx, CallMembers, func() error {
+	err = c.runIfQuorum(ctx, CallMembers, func() error {
 		members = slices.Clone(c.members)
 		for i, m := range members {
-			members[i].Healthy, members[i].Reason = c.checkHealth(m)
+			members[i].Healthy, members[i].Reason = c.memberHealth(m)
 		}
 		return nil
 	})
@@ -169,9 +169,9 @@ func (c *Cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 	if !strings.HasPrefix(peer, "http://") && !strings.HasPrefix(peer, "https://") {
 		return added, lifecycle.OpErrorf(lifecycle.Invalid, "memetcd.Add", "%q is not a peer URL", peer)
 	}
-	err = c.runCall(ctx, CallAdd, func() error {
-		started, voters := c.countStarted(0), len(c.members)+1
-		if (started < voters/2+1 && voters != 2) || voters > 2 && c.countConnected() < voters/2+1 {
+	err = c.runIfQuorum(ctx, CallAdd, func() error {
+		started, voters := c.countStartedMembers(0), len(c.members)+1
+		if (started < voters/2+1 && voters != 2) || voters > 2 && c.countConnectedMembers() < voters/2+1 {
 			return lifecycle.OpErrorf(lifecycle.Precondition, "memetcd.Add", "etcdserver: unhealthy cluster")
 		}
 		for _, m := range c.members {
@@ -179,7 +179,7 @@ func (c *Cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 				return lifecycle.OpErrorf(lifecycle.Conflict, "memetcd.Add", "etcdserver: Peer URLs already exists")
 			}
 		}
-		added = etcd.Member{ID: c.newID(), Peer: peer}
+		added = etcd.Member{ID: c.newMemberID(), Peer: peer}
 		c.members = append(c.members, added)
 		return nil
 	})
@@ -188,13 +188,13 @@ func (c *Cluster) Add(ctx context.Context, peer string) (added etcd.Member, err 
 
 // Remove implements [etcd.Cluster]. The process of the removed member ends.
 func (c *Cluster) Remove(ctx context.Context, id uint64) error {
-	return c.runCall(ctx, CallRemove, func() error {
+	return c.runIfQuorum(ctx, CallRemove, func() error {
 		i := slices.IndexFunc(c.members, func(m etcd.Member) bool { return m.ID == id })
 		if i < 0 {
 			return lifecycle.OpErrorf(lifecycle.NotFound, "memetcd.Remove", "etcdserver: member not found")
 		}
 		n, quorum := c.nodes[c.members[i].Name], (len(c.members)-1)/2+1
-		if c.countStarted(id) < quorum || n != nil && n.isAnswering() && c.countConnected()-1 < quorum {
+		if c.countStartedMembers(id) < quorum || n != nil && n.isAnswering() && c.countConnectedMembers()-1 < quorum {
 			return lifecycle.OpErrorf(lifecycle.Precondition, "memetcd.Remove", "etcdserver: unhealthy cluster")
 		}
 		if n != nil {
@@ -207,7 +207,7 @@ func (c *Cluster) Remove(ctx context.Context, id uint64) error {
 
 // Snapshot implements [etcd.Cluster]. The keys are one page of zeros.
 func (c *Cluster) Snapshot(ctx context.Context, w io.Writer) error {
-	return c.runCall(ctx, CallSnapshot, func() error {
+	return c.runIfQuorum(ctx, CallSnapshot, func() error {
 		page := make([]byte, 4096)
 		sum := sha256.Sum256(page)
 		_, err := io.Copy(w, bytes.NewReader(append(page, sum[:]...)))
@@ -215,28 +215,28 @@ func (c *Cluster) Snapshot(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// runCall runs an effect with the lock held, or returns Unavailable without a quorum. Like a real client, runCall first waits for
+// runIfQuorum runs an effect with the lock held, or returns Unavailable without a quorum. Like a real client, runCall first waits for
 // paused members.
-func (c *Cluster) runCall(ctx context.Context, call Call, effect func() error) error {
+func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() error) error {
 	hook := c.Hook
 	if hook == nil {
 		hook = func(_ context.Context, _ Call, effect func() error) error { return effect() }
 	}
 	return hook(ctx, call, func() error {
-		if err := c.waitForPaused(ctx); err != nil {
+		if err := c.simulatePausedMemberTimeout(ctx); err != nil {
 			return lifecycle.WrapOp(err, "memetcd")
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if down := c.listDown(); len(c.members)-len(down) < len(c.members)/2+1 {
+		if down := c.listDownMembers(); len(c.members)-len(down) < len(c.members)/2+1 {
 			return lifecycle.OpErrorf(lifecycle.Unavailable, "memetcd", "etcd has no quorum; no answer from %s", strings.Join(down, ", "))
 		}
 		return effect()
 	})
 }
 
-// waitForPaused simulates a client's timeout if there are paused members.
-func (c *Cluster) waitForPaused(ctx context.Context) error {
+// simulatePausedMemberTimeout simulates a client's timeout if there are paused members.
+func (c *Cluster) simulatePausedMemberTimeout(ctx context.Context) error {
 	c.mu.Lock()
 	paused := slices.ContainsFunc(slices.Collect(maps.Values(c.nodes)), func(n *nodeState) bool { return n.running && n.paused })
 	c.mu.Unlock()
@@ -255,7 +255,7 @@ func (c *Cluster) waitForPaused(ctx context.Context) error {
 
 func (n *nodeState) isAnswering() bool { return n.running && !n.paused }
 
-func (c *Cluster) checkHealth(m etcd.Member) (ok bool, why string) {
+func (c *Cluster) memberHealth(m etcd.Member) (ok bool, why string) {
 	switch n := c.nodes[m.Name]; {
 	case m.Name == "":
 		return false, "it has not started"
@@ -267,37 +267,37 @@ func (c *Cluster) checkHealth(m etcd.Member) (ok bool, why string) {
 	return true, ""
 }
 
-// Peek returns the members with their health, without a request.
-func (c *Cluster) Peek() []etcd.Member {
+// PeekMembers returns the members with their health, without a request.
+func (c *Cluster) PeekMembers() []etcd.Member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	members := slices.Clone(c.members)
 	for i, m := range members {
-		members[i].Healthy, members[i].Reason = c.checkHealth(m)
+		members[i].Healthy, members[i].Reason = c.memberHealth(m)
 	}
 	return members
 }
 
-// IsRunning reports whether the etcd process of a node is running.
-func (c *Cluster) IsRunning(node string) bool {
+// IsMemberRunning reports whether the etcd process of a node is running.
+func (c *Cluster) IsMemberRunning(node string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nodes[node] != nil && c.nodes[node].running
 }
 
-// listDown returns the members that do not answer.
-func (c *Cluster) listDown() []string {
+// listDownMembers returns the members that do not answer.
+func (c *Cluster) listDownMembers() []string {
 	var down []string
 	for _, m := range c.members {
-		if ok, _ := c.checkHealth(m); !ok {
+		if ok, _ := c.memberHealth(m); !ok {
 			down = append(down, m.String())
 		}
 	}
 	return down
 }
 
-// countStarted returns the number of members that have ever started, without the member except.
-func (c *Cluster) countStarted(except uint64) int {
+// countStartedMembers returns the number of members that have ever started, without the member except.
+func (c *Cluster) countStartedMembers(except uint64) int {
 	n := 0
 	for _, m := range c.members {
 		if m.ID != except && m.Name != "" {
@@ -307,11 +307,11 @@ func (c *Cluster) countStarted(except uint64) int {
 	return n
 }
 
-// countConnected returns the number of healthy members that have been connected for long enough, and at least 1 if any is healthy.
-func (c *Cluster) countConnected() int {
+// countConnectedMembers returns the number of healthy members that have been connected for long enough, and at least 1 if any is healthy.
+func (c *Cluster) countConnectedMembers() int {
 	n, up := 0, false
 	for _, m := range c.members {
-		if ok, _ := c.checkHealth(m); !ok {
+		if ok, _ := c.memberHealth(m); !ok {
 			continue
 		}
 		up = true

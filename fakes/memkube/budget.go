@@ -24,7 +24,7 @@ func (k *Cluster) updateBudgetStatus(it *item) {
 	if was := it.rec.Budget; b.Expected == was.Expected && b.Healthy == was.Healthy && b.Desired == was.Desired && b.Allowed == was.Allowed {
 		return
 	}
-	k.storeRecord(it, &record{AnyObject: AnyObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b}})
+	k.storeNewVersion(it, &record{AnyObject: AnyObject{Group: it.rec.Group, Version: it.rec.Version, Resource: it.rec.Resource, Budget: &b}})
 }
 
 // countBudgetPods returns a budget's numbers of expected, healthy and required pods. Percentages are of the pods that the controllers
@@ -38,10 +38,10 @@ func (k *Cluster) countBudgetPods(b *kube.Budget) (expected, healthy, desired in
 			continue
 		}
 		pods++
-		if p.Deleting.IsZero() && isReady(p.Conditions) {
+		if p.Deleting.IsZero() && hasReadyCondition(p.Conditions) {
 			healthy++
 		}
-		if it.workload != nil && !containsSet(sets, it.workload) {
+		if it.workload != nil && !containsWorkload(sets, it.workload) {
 			sets = append(sets, it.workload)
 			wanted += it.workload.desiredReplicas()
 		}
@@ -55,7 +55,7 @@ func (k *Cluster) countBudgetPods(b *kube.Budget) (expected, healthy, desired in
 	return pods, healthy, parseIntOrPercent(b.MinAvailable, pods)
 }
 
-func containsSet(sets []*workload, s *workload) bool {
+func containsWorkload(sets []*workload, s *workload) bool {
 	for _, other := range sets {
 		if other == s {
 			return true
@@ -88,8 +88,8 @@ const (
 	budgetCauseFormat      = "The disruption budget %s needs %d healthy pods and has %d currently"
 )
 
-// evictionBlocker returns why the pod's budgets forbid its eviction, or "" (pkg/registry/core/pod/storage/eviction.go).
-func (k *Cluster) evictionBlocker(it *item) string {
+// evictionRefusalReason returns why the pod's budgets forbid its eviction, or "" (pkg/registry/core/pod/storage/eviction.go).
+func (k *Cluster) evictionRefusalReason(it *item) string {
 	p := it.rec.Pod
 	if !p.Deleting.IsZero() || p.IsFinished() || p.Phase == kube.Pending {
 		return ""
@@ -107,7 +107,7 @@ func (k *Cluster) evictionBlocker(it *item) string {
 	switch {
 	case found == nil:
 		return ""
-	case !isReady(p.Conditions) && (found.AlwaysEvictUnhealthy || found.Desired > 0 && found.Healthy >= found.Desired):
+	case !hasReadyCondition(p.Conditions) && (found.AlwaysEvictUnhealthy || found.Desired > 0 && found.Healthy >= found.Desired):
 		return ""
 	case found.Allowed > 0:
 		return ""

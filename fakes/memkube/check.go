@@ -24,8 +24,8 @@ func (k *Cluster) checkPodDeletion(call *simenv.Call, it *item, grace *time.Dura
 	}
 }
 
-// checkOrphanedPod checks a pod that is removed because its Node was deleted.
-func (k *Cluster) checkOrphanedPod(it *item) {
+// checkOrphanedStatefulPod checks a pod that is removed because its Node was deleted.
+func (k *Cluster) checkOrphanedStatefulPod(it *item) {
 	p := it.rec.Pod
 	if m := k.machines[p.Node]; m != nil && m.kubelet && !it.ended && !p.IsFinished() && isStatefulSetPod(p) {
 		k.env.AddViolation("I9", "the Node %s was deleted while it runs the StatefulSet pod %s: a duplicate pod may start", p.Node, p.Ref())
@@ -38,15 +38,15 @@ func isStatefulSetPod(p *kube.Pod) bool {
 	return o != nil && o.Kind == statefulSet
 }
 
-// checkBudgetOverride checks the deletion of a pod against its disruption budgets (I8).
-func (k *Cluster) checkBudgetOverride(call *simenv.Call, it *item) {
-	if why := k.evictionBlocker(it); why != "" && !k.overrides[it.namespace] {
+// checkDeletionRespectsBudget checks the deletion of a pod against its disruption budgets (I8).
+func (k *Cluster) checkDeletionRespectsBudget(call *simenv.Call, it *item) {
+	if why := k.evictionRefusalReason(it); why != "" && !k.overrides[it.namespace] {
 		k.env.AddViolation("I8", "the pod %s was deleted on %s against its disruption budgets, without an override: %s", it.rec.Pod.Ref(), call.Host, why)
 	}
 }
 
-// checkUncordon passes an uncordon by a run to Config.OnUncordon. Calls without a run are those of an administrator.
-func (k *Cluster) checkUncordon(call *simenv.Call, old, changed *kube.Node) {
+// handleUncordon passes an uncordon by a run to Config.OnUncordon. Calls without a run are those of an administrator.
+func (k *Cluster) handleUncordon(call *simenv.Call, old, changed *kube.Node) {
 	if !old.Unschedulable || changed.Unschedulable {
 		return
 	}
@@ -57,15 +57,15 @@ func (k *Cluster) checkUncordon(call *simenv.Call, old, changed *kube.Node) {
 	k.cfg.OnUncordon(call.By.Run, *old)
 }
 
-// LostCordon reports whether the node is schedulable although the administrator by has cordoned it.
-func (k *Cluster) LostCordon(name string) (by string, lost bool) {
+// LostAdminCordon reports whether the node is schedulable although the administrator by has cordoned it.
+func (k *Cluster) LostAdminCordon(name string) (by string, lost bool) {
 	by, cordoned := k.cordons[name]
 	n := k.nodes.findItem("", name)
 	return by, cordoned && n != nil && !n.rec.Node.Unschedulable
 }
 
-// HasKubelet reports whether the machine's kubelet runs, and its node is registered.
-func (k *Cluster) HasKubelet(name string) bool { return k.machines[name].kubelet }
+// IsKubeletRunning reports whether the machine's kubelet runs, and its node is registered.
+func (k *Cluster) IsKubeletRunning(name string) bool { return k.machines[name].kubelet }
 
 // ActivePods returns the pods on a node, except those whose containers have ended after a deletion.
 func (k *Cluster) ActivePods(node string) (pods []*kube.Pod) {

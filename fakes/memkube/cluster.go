@@ -21,7 +21,7 @@ type Cluster struct {
 	version    int64 // of the store: resourceVersion
 	uids       int
 	suffixes   int
-	log        []logEntry
+	log        []changeLogEntry
 	oldest     int64         // the oldest version for a watch
 	watchEpoch int           // counts how often all watches were ended
 	changed    chan struct{} // closed at the next change; nil without waiters
@@ -81,7 +81,7 @@ func New(env simenv.Env, cfg Config) *Cluster {
 		m := &machine{Machine: spec}
 		k.machines[m.Node.Name], k.sortedMachines = m, append(k.sortedMachines, m)
 	}
-	k.addDefaults()
+	k.addDefaultNodesAndWorkloads()
 	return k
 }
 
@@ -110,8 +110,8 @@ func (k *Cluster) WakeWatchers() {
 	}
 }
 
-// checkReachable returns an error if the API server is down. The API server runs on the masters, if the cluster has any.
-func (k *Cluster) checkReachable(host string) error {
+// checkAPIServerUp returns an error if the API server is down. The API server runs on the masters, if the cluster has any.
+func (k *Cluster) checkAPIServerUp(host string) error {
 	up := len(k.masters) == 0
 	for _, m := range k.masters {
 		up = up || m.State().Up
@@ -175,7 +175,7 @@ func (k *Cluster) runControllers() {
 				s.createMissingPods()
 			}
 		}
-		k.taintCordoned()
+		k.syncCordonTaints()
 		k.schedulePods()
 		for _, p := range k.patroni {
 			p.reconcileMembers()

@@ -10,8 +10,8 @@ import (
 	"github.com/ncnkit/lifecycle/kube"
 )
 
-// addDefaults creates the nodes of the masters and workers, and their pods.
-func (k *Cluster) addDefaults() {
+// addDefaultNodesAndWorkloads creates the nodes of the masters and workers, and their pods.
+func (k *Cluster) addDefaultNodesAndWorkloads() {
 	var workers []*machine
 	for _, m := range k.sortedMachines {
 		switch m.Node.Role {
@@ -21,28 +21,28 @@ func (k *Cluster) addDefaults() {
 			workers = append(workers, m)
 		}
 	}
-	k.runInstantly(func() {
+	k.runWithoutDelays(func() {
 		for _, m := range k.sortedMachines {
 			if m.isKubernetesNode() {
-				k.addNode(m, len(workers) > 0 && m == workers[0])
+				k.addReadyNode(m, len(workers) > 0 && m == workers[0])
 			}
 		}
 		if len(k.nodes.items) > 0 {
 			k.addSystemPods()
 		}
 		if len(workers) > 0 {
-			k.addServices(min(3, len(workers)))
+			k.addSampleWorkloads(min(3, len(workers)))
 		}
 	})
 	k.log, k.oldest = nil, k.version
 }
 
-// addNode adds a node with the site's labels. The first worker also gets a taint and an annotation. No kubelet sets these, so
+// addReadyNode adds a node with the site's labels. The first worker also gets a taint and an annotation. No kubelet sets these, so
 // they are lost when a deleted node registers again.
-func (k *Cluster) addNode(m *machine, first bool) {
+func (k *Cluster) addReadyNode(m *machine, first bool) {
 	m.kubelet = true
 	k.uptimes[m.Node.Name] = kubeletUptime{from: k.now()}
-	k.setNode(k.registerNode(m), func(n *kube.Node) {
+	k.updateNode(k.registerNode(m), func(n *kube.Node) {
 		n.Labels["topology.kubernetes.io/zone"] = fmt.Sprintf("%.5s", m.Node.XName)
 		n.Conditions = []kube.Condition{{Type: "Ready", Status: "True", Reason: "KubeletReady", Message: "kubelet is posting ready status", Since: k.now()}}
 		if first {
@@ -67,8 +67,8 @@ func (k *Cluster) addSystemPods() {
 	}
 }
 
-// addServices adds a few services. They are small enough to drain one node after the other.
-func (k *Cluster) addServices(n int) {
+// addSampleWorkloads adds a few services. They are small enough to drain one node after the other.
+func (k *Cluster) addSampleWorkloads(n int) {
 	const services = "services"
 	budget := func(b kube.Budget, name string, labels map[string]string) {
 		b.Meta, b.Selector = kube.Meta{Namespace: services, Name: name}, &kube.Selector{MatchLabels: labels}
@@ -91,16 +91,16 @@ func (k *Cluster) addServices(n int) {
 			"status": json.RawMessage(fmt.Sprintf(`{"phase":"Running","size":%d}`, n)),
 		})
 	}
-	k.addHooks()
+	k.addWorkflowHookObjects()
 
-	k.addPatroni(services, "cray-smd-postgres", n)
+	k.addPatroniCluster(services, "cray-smd-postgres", n)
 
 	k.addObject(k.findTable("", "configmaps"), kube.Meta{Namespace: "nexus", Name: "cray-precache-images"}, map[string]json.RawMessage{"data": json.RawMessage(
 		`{"images_to_cache":"registry.local/sonatype/nexus3:3.38.0\nregistry.local/csm-docker/busybox:1.34\nregistry.local/istio/proxyv2:1.11.8"}`)})
 }
 
-// addHooks adds the objects of Config.Hooks.
-func (k *Cluster) addHooks() {
+// addWorkflowHookObjects adds the objects of Config.Hooks.
+func (k *Cluster) addWorkflowHookObjects() {
 	hooks := k.cfg.Hooks
 	for _, name := range slices.Sorted(maps.Keys(hooks)) {
 		meta := kube.Meta{Namespace: "argo", Name: name, Labels: map[string]string{hooks[name]: "true"}}

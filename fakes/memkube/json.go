@@ -112,11 +112,11 @@ func (k *Cluster) parseObject(o kube.Object) (*table, *record, error) {
 		delete(body, key)
 	}
 	o.Meta, o.JSON = m, nil
-	return k.tableForKind(head.APIVersion, head.Kind), &record{AnyObject: AnyObject{Object: &o}, body: body}, nil
+	return k.getOrAddTable(head.APIVersion, head.Kind), &record{AnyObject: AnyObject{Object: &o}, body: body}, nil
 }
 
-// tableForKind returns the table of a kind. For a new kind, tableForKind adds a table, like a custom resource definition.
-func (k *Cluster) tableForKind(apiVersion, kind string) *table {
+// getOrAddTable returns the table of a kind. For a new kind, getOrAddTable adds a table, like a custom resource definition.
+func (k *Cluster) getOrAddTable(apiVersion, kind string) *table {
 	group, version, ok := strings.Cut(apiVersion, "/")
 	if !ok {
 		group, version = "", apiVersion

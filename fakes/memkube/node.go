@@ -79,7 +79,7 @@ func (k *Cluster) markNodeUnreachable(m *machine, was int) {
 	if n == nil {
 		return
 	}
-	k.setNode(n, func(n *kube.Node) {
+	k.updateNode(n, func(n *kube.Node) {
 		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "Unknown", Reason: "NodeStatusUnknown",
 			Message: "Kubelet stopped posting node status.", Since: k.now()})
 		n.Taints = withTaints(n.Taints, kube.Taint{Key: unreachableTaint, Effect: "NoSchedule"}, kube.Taint{Key: unreachableTaint, Effect: "NoExecute"})
@@ -116,7 +116,7 @@ func (k *Cluster) HandleMachineBoot(name string) {
 		if n == nil {
 			n = k.registerNode(m)
 		}
-		k.setNode(n, func(n *kube.Node) {
+		k.updateNode(n, func(n *kube.Node) {
 			n.BootID = m.State().BootID
 			n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "False", Reason: "KubeletNotReady",
 				Message: "container runtime network not ready: NetworkReady=false reason:NetworkPluginNotReady message:Network plugin returns error: cni plugin not initialized", Since: k.now()})
@@ -134,7 +134,7 @@ func (k *Cluster) HandleMachineBoot(name string) {
 func (k *Cluster) markNodeReady(m *machine, n *item) {
 	m.kubelet = true
 	m.OnNodeReady()
-	k.setNode(n, func(n *kube.Node) {
+	k.updateNode(n, func(n *kube.Node) {
 		n.BootID = m.State().BootID
 		n.Conditions = setCondition(n.Conditions, kube.Condition{Type: "Ready", Status: "True", Reason: "KubeletReady",
 			Message: "kubelet is posting ready status", Since: k.now()})
@@ -164,7 +164,7 @@ func (k *Cluster) deleteNode(n *item) {
 			return
 		}
 		for _, it := range k.podsOn(name) {
-			k.checkOrphanedPod(it)
+			k.checkOrphanedStatefulPod(it)
 			k.deletePod(it, 0)
 		}
 	})
@@ -181,8 +181,8 @@ func (k *Cluster) podsOn(node string) []*item {
 	return all
 }
 
-// taintCordoned simulates the controller that adds a taint to cordoned nodes, and removes it from others.
-func (k *Cluster) taintCordoned() {
+// syncCordonTaints simulates the controller that adds a taint to cordoned nodes, and removes it from others.
+func (k *Cluster) syncCordonTaints() {
 	if !k.needsScheduling {
 		return // no node has changed
 	}
@@ -191,11 +191,11 @@ func (k *Cluster) taintCordoned() {
 		tainted := slices.ContainsFunc(node.Taints, func(t kube.Taint) bool { return t.Key == cordonTaint })
 		switch {
 		case node.Unschedulable && !tainted:
-			k.setNode(n, func(n *kube.Node) {
+			k.updateNode(n, func(n *kube.Node) {
 				n.Taints = withTaints(n.Taints, kube.Taint{Key: cordonTaint, Effect: "NoSchedule"})
 			})
 		case !node.Unschedulable && tainted:
-			k.setNode(n, func(n *kube.Node) { n.Taints = withoutTaints(n.Taints, cordonTaint) })
+			k.updateNode(n, func(n *kube.Node) { n.Taints = withoutTaints(n.Taints, cordonTaint) })
 		}
 	}
 }
@@ -229,7 +229,7 @@ func (k *Cluster) CordonAsAdmin(name, by string) {
 	if n == nil || n.rec.Node.Unschedulable {
 		return
 	}
-	k.setNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = true, kubectlManager })
+	k.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = true, kubectlManager })
 	k.cordons[name] = by
 	k.runControllers()
 }
@@ -241,7 +241,7 @@ func (k *Cluster) UncordonAsAdmin(name string) {
 	if n == nil || !n.rec.Node.Unschedulable {
 		return
 	}
-	k.setNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" }) // like kubectl, leave this module's annotation
+	k.updateNode(n, func(n *kube.Node) { n.Unschedulable, n.CordonManager = false, "" }) // like kubectl, leave this module's annotation
 	k.runControllers()
 }
 
@@ -258,8 +258,8 @@ const (
 // kubeletUptime is the time in which a kubelet last reported. until is zero while the kubelet runs.
 type kubeletUptime struct{ from, until time.Time }
 
-// renewHeartbeats brings the kubelets' Leases up to date before a read.
-func (k *Cluster) renewHeartbeats(leases *table) {
+// renewNodeLeases brings the kubelets' Leases up to date before a read.
+func (k *Cluster) renewNodeLeases(leases *table) {
 	for _, m := range k.sortedMachines {
 		name := m.Node.Name
 		lease := leases.findItem(heartbeatNamespace, name)
@@ -277,7 +277,7 @@ func (k *Cluster) renewHeartbeats(leases *table) {
 		if lease == nil {
 			k.addObject(leases, kube.Meta{Namespace: heartbeatNamespace, Name: name}, body)
 		} else if string(lease.rec.body["spec"]) != spec {
-			k.setObject(lease, func(r *record) { r.body = body })
+			k.updateObject(lease, func(r *record) { r.body = body })
 		}
 	}
 }

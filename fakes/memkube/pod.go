@@ -44,19 +44,19 @@ func (k *Cluster) schedulePods() {
 		if !k.isStored(it) {
 			continue
 		}
-		node := k.chooseNode(it)
+		node := k.chooseLeastLoadedNode(it)
 		if node == "" {
 			left = append(left, it)
 			continue
 		}
-		k.setPod(it, func(p *kube.Pod) { p.Node = node })
+		k.updatePod(it, func(p *kube.Pod) { p.Node = node })
 		k.startPod(it)
 	}
 	k.unbound = left
 }
 
-// chooseNode chooses the node with the fewest pods of the workload, then with the fewest pods, then by name.
-func (k *Cluster) chooseNode(it *item) string {
+// chooseLeastLoadedNode chooses the node with the fewest pods of the workload, then with the fewest pods, then by name.
+func (k *Cluster) chooseLeastLoadedNode(it *item) string {
 	siblings := map[string]int{}
 	if it.workload != nil {
 		for _, other := range it.workload.pods {
@@ -67,7 +67,7 @@ func (k *Cluster) chooseNode(it *item) string {
 	}
 	best := ""
 	for _, n := range k.nodes.items {
-		if !isSchedulable(n.rec.Node, it.rec.Pod) {
+		if !canScheduleOnNode(n.rec.Node, it.rec.Pod) {
 			continue
 		}
 		if best == "" || siblings[n.name] < siblings[best] || siblings[n.name] == siblings[best] && k.podsPerNode[n.name] < k.podsPerNode[best] {
@@ -77,8 +77,8 @@ func (k *Cluster) chooseNode(it *item) string {
 	return best
 }
 
-func isSchedulable(n *kube.Node, p *kube.Pod) bool {
-	if n.Unschedulable && !p.ToleratesCordon || !n.Deleting.IsZero() || !isReady(n.Conditions) {
+func canScheduleOnNode(n *kube.Node, p *kube.Pod) bool {
+	if n.Unschedulable && !p.ToleratesCordon || !n.Deleting.IsZero() || !hasReadyCondition(n.Conditions) {
 		return false
 	}
 	return !slices.ContainsFunc(n.Taints, func(t kube.Taint) bool {
@@ -86,7 +86,7 @@ func isSchedulable(n *kube.Node, p *kube.Pod) bool {
 	})
 }
 
-func isReady(conditions []kube.Condition) bool {
+func hasReadyCondition(conditions []kube.Condition) bool {
 	for _, c := range conditions {
 		if c.Type == "Ready" {
 			return c.Status == "True"
@@ -99,7 +99,7 @@ func isReady(conditions []kube.Condition) bool {
 func (k *Cluster) startPod(it *item) {
 	it.started++
 	start := it.started
-	if !k.hasKubelet(it) || it.rec.Pod.IsFinished() {
+	if !k.podHasRunningKubelet(it) || it.rec.Pod.IsFinished() {
 		return // the kubelet starts them when it is up
 	}
 	if k.instant {
@@ -107,14 +107,14 @@ func (k *Cluster) startPod(it *item) {
 		return
 	}
 	k.scheduleAfter(k.scaleByPace(podStartTime), func() {
-		if k.isStored(it) && it.started == start && k.hasKubelet(it) && it.rec.Pod.Deleting.IsZero() {
+		if k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) && it.rec.Pod.Deleting.IsZero() {
 			k.markPodReady(it)
 		}
 	})
 }
 
 func (k *Cluster) markPodReady(it *item) {
-	k.setPod(it, func(p *kube.Pod) {
+	k.updatePod(it, func(p *kube.Pod) {
 		p.Phase = kube.Running
 		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "True", Since: k.now()})
 		p.Containers = slices.Clone(p.Containers)
@@ -125,10 +125,10 @@ func (k *Cluster) markPodReady(it *item) {
 }
 
 func (k *Cluster) markPodNotReady(it *item, reason, message string) {
-	if !isReady(it.rec.Pod.Conditions) {
+	if !hasReadyCondition(it.rec.Pod.Conditions) {
 		return
 	}
-	k.setPod(it, func(p *kube.Pod) {
+	k.updatePod(it, func(p *kube.Pod) {
 		p.Conditions = setCondition(p.Conditions, kube.Condition{Type: "Ready", Status: "False", Reason: reason, Message: message, Since: k.now()})
 		p.Containers = slices.Clone(p.Containers)
 		for i := range p.Containers {
@@ -152,8 +152,8 @@ func setCondition(all []kube.Condition, c kube.Condition) []kube.Condition {
 	return append(all, c)
 }
 
-// hasKubelet reports whether a kubelet runs on the pod's node. Nodes without a machine always have one.
-func (k *Cluster) hasKubelet(it *item) bool {
+// podHasRunningKubelet reports whether a kubelet runs on the pod's node. Nodes without a machine always have one.
+func (k *Cluster) podHasRunningKubelet(it *item) bool {
 	m := k.machines[it.rec.Pod.Node]
 	return m == nil || m.kubelet
 }
@@ -163,12 +163,12 @@ func (k *Cluster) hasKubelet(it *item) bool {
 func (k *Cluster) deletePod(it *item, grace time.Duration) {
 	p := it.rec.Pod
 	if p.Deleting.IsZero() {
-		k.setPod(it, func(p *kube.Pod) { p.Deleting = k.now() })
+		k.updatePod(it, func(p *kube.Pod) { p.Deleting = k.now() })
 	}
 	switch {
 	case grace <= 0 || p.Node == "" || p.IsFinished():
 		k.handlePodStopped(it)
-	case k.hasKubelet(it):
+	case k.podHasRunningKubelet(it):
 		k.stopPodAfter(it, min(it.stopTime, grace))
 	}
 }
@@ -177,7 +177,7 @@ func (k *Cluster) deletePod(it *item, grace time.Duration) {
 func (k *Cluster) stopPodAfter(it *item, takes time.Duration) {
 	start := it.started
 	k.scheduleAfter(takes, func() {
-		if k.isStored(it) && it.started == start && k.hasKubelet(it) {
+		if k.isStored(it) && it.started == start && k.podHasRunningKubelet(it) {
 			k.handlePodStopped(it)
 		}
 	})

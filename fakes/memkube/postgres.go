@@ -31,7 +31,7 @@ type patroniCluster struct {
 	acquired        time.Time
 }
 
-func (k *Cluster) addPatroni(namespace, name string, members int) {
+func (k *Cluster) addPatroniCluster(namespace, name string, members int) {
 	labels := map[string]string{"application": "spilo", "cluster-name": name}
 	pg := fmt.Sprintf(`{"numberOfInstances":%d,"postgresql":{"version":"14"},"teamId":"cray"}`, members)
 	owner := k.addObject(k.findTable("acid.zalan.do", "postgresqls"), kube.Meta{Namespace: namespace, Name: name, Labels: map[string]string{"application": "spilo"}},
@@ -51,7 +51,7 @@ func (k *Cluster) addPatroni(namespace, name string, members int) {
 // runningMember returns the pod of that name if its Patroni is running, or nil.
 func (p *patroniCluster) runningMember(name string) *item {
 	it := p.k.pods.findItem(p.namespace, name)
-	if it == nil || it.workload != p.set || it.ended || !isReady(it.rec.Pod.Conditions) {
+	if it == nil || it.workload != p.set || it.ended || !hasReadyCondition(it.rec.Pod.Conditions) {
 		return nil
 	}
 	return it
@@ -64,7 +64,7 @@ func (p *patroniCluster) reconcileMembers() {
 		p.leader = ""
 		p.publishLeaderRecord() // keeps the last leader's data
 	}
-	if p.leader == "" && !p.electing && p.findCandidate() != nil {
+	if p.leader == "" && !p.electing && p.findLeaderCandidate() != nil {
 		p.scheduleElection()
 	}
 	for _, it := range p.set.pods {
@@ -99,7 +99,7 @@ func (p *patroniCluster) roleOf(it *item) string {
 // publishMemberState publishes the state of a member.
 func (p *patroniCluster) publishMemberState(it *item) {
 	role, host := p.roleOf(it), 10+len(it.name)
-	p.k.setPod(it, func(pod *kube.Pod) {
+	p.k.updatePod(it, func(pod *kube.Pod) {
 		pod.Labels, pod.Annotations = maps.Clone(pod.Labels), maps.Clone(pod.Annotations)
 		if pod.Annotations == nil {
 			pod.Annotations = map[string]string{}
@@ -113,18 +113,18 @@ func (p *patroniCluster) publishMemberState(it *item) {
 // scheduleElection schedules the election of a new leader.
 func (p *patroniCluster) scheduleElection() {
 	if p.k.instant {
-		p.promoteMember(p.findCandidate())
+		p.promoteMember(p.findLeaderCandidate())
 		return
 	}
 	p.electing = true
 	p.k.scheduleAfter(p.k.scaleByPace(patroniElect), func() {
 		p.electing = false
-		p.promoteMember(p.findCandidate())
+		p.promoteMember(p.findLeaderCandidate())
 	})
 }
 
-// findCandidate returns the first member that can lead, or nil.
-func (p *patroniCluster) findCandidate() *item {
+// findLeaderCandidate returns the first member that can lead, or nil.
+func (p *patroniCluster) findLeaderCandidate() *item {
 	for _, it := range p.set.pods {
 		if p.runningMember(it.name) != nil && it.rec.Pod.Deleting.IsZero() {
 			return it
@@ -150,7 +150,7 @@ func (p *patroniCluster) handleSwitchoverRequest(key *item) {
 		if m.Annotations["leader"] == p.leader && m.Annotations["member"] != p.leader {
 			p.promoteMember(p.runningMember(m.Annotations["member"]))
 		}
-		k.setObject(key, func(r *record) { r.Object.Annotations = nil })
+		k.updateObject(key, func(r *record) { r.Object.Annotations = nil })
 	})
 }
 
@@ -172,8 +172,8 @@ func (p *patroniCluster) promoteMember(it *item) {
 	}
 }
 
-// renewLeaderRecords updates the leader records. Real leaders do that every 10 s, and fake ones before each read.
-func (k *Cluster) renewLeaderRecords() {
+// renewPatroniLeaderRecords updates the leader records. Real leaders do that every 10 s, and fake ones before each read.
+func (k *Cluster) renewPatroniLeaderRecords() {
 	now := formatPatroniTime(k.now().Truncate(patroniLoop))
 	for _, p := range k.patroni {
 		if p.leader != "" && k.isStored(p.record) && p.record.rec.Object.Annotations["renewTime"] != now {
@@ -188,7 +188,7 @@ func (p *patroniCluster) publishLeaderRecord() {
 	if !k.isStored(p.record) {
 		return
 	}
-	k.setObject(p.record, func(r *record) {
+	k.updateObject(p.record, func(r *record) {
 		a := maps.Clone(r.Object.Annotations)
 		if a == nil {
 			a = map[string]string{}

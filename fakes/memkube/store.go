@@ -79,7 +79,7 @@ func (s Store) List(ctx context.Context, q Query, host string) (objects []AnyObj
 func (s Store) forEachObject(ctx context.Context, q Query, host string, each func(*Cluster, *record)) (version int64, err error) {
 	k := s.k
 	err = s.k.env.RunCall(ctx, simenv.Call{Op: OpRead, Host: host, Name: q.Resource, Detail: q.Name}, func(call *simenv.Call) error {
-		if err := k.checkReachable(host); err != nil {
+		if err := k.checkAPIServerUp(host); err != nil {
 			return err
 		}
 		t := k.findTable(q.Group, q.Resource)
@@ -130,8 +130,8 @@ func (s Store) updateNode(ctx context.Context, name, version, detail string, cha
 		if reflect.DeepEqual(n, cloneNode(*old)) {
 			return nil
 		}
-		k.checkUncordon(call, old, &n)
-		k.setNode(it, func(to *kube.Node) { *to = n })
+		k.handleUncordon(call, old, &n)
+		k.updateNode(it, func(to *kube.Node) { *to = n })
 		node = *it.rec.Node
 		k.runControllers()
 		return nil
@@ -150,7 +150,7 @@ func cloneNode(n kube.Node) kube.Node {
 
 // getNode returns a node, or an error if the API server is down.
 func (k *Cluster) getNode(name string) (*item, error) {
-	if err := k.checkReachable(name); err != nil {
+	if err := k.checkAPIServerUp(name); err != nil {
 		return nil, err
 	}
 	it := k.nodes.findItem("", name)
@@ -168,7 +168,7 @@ func (s Store) DeleteNode(ctx context.Context, name, uid string) error {
 		if err != nil {
 			return err
 		}
-		if err := checkUID(uid, it.rec.Node.UID, "nodes", name, name); err != nil {
+		if err := checkUIDPrecondition(uid, it.rec.Node.UID, "nodes", name, name); err != nil {
 			return err
 		}
 		k.deleteNode(it)
@@ -177,7 +177,7 @@ func (s Store) DeleteNode(ctx context.Context, name, uid string) error {
 	})
 }
 
-func checkUID(want, is, resource, name, host string) error {
+func checkUIDPrecondition(want, is, resource, name, host string) error {
 	if want == "" || want == is {
 		return nil
 	}
@@ -189,7 +189,7 @@ func checkUID(want, is, resource, name, host string) error {
 // Precondition. With dryRun, nothing is changed.
 func (s Store) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, dryRun bool) error {
 	k := s.k
-	if err := k.waitEvictTime(ctx, dryRun); err != nil {
+	if err := k.simulateEvictionLatency(ctx, dryRun); err != nil {
 		return err
 	}
 	call := simenv.Call{Op: OpEvict, Host: s.nodeOfPod(p), Name: p.String(), Writes: !dryRun}
@@ -198,17 +198,17 @@ func (s Store) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration, d
 		if err != nil {
 			return err
 		}
-		if why := k.evictionBlocker(it); why != "" {
+		if why := k.evictionRefusalReason(it); why != "" {
 			return &lifecycle.Error{Op: "fakes.Kube", Host: call.Host, Kind: lifecycle.Precondition, Err: &kube.BlockedError{Pod: p, Message: why}}
 		}
 		if !dryRun {
 			k.checkPodDeletion(call, it, grace)
-			k.setPod(it, func(p *kube.Pod) {
+			k.updatePod(it, func(p *kube.Pod) {
 				p.Conditions = setCondition(p.Conditions, kube.Condition{
 					Type: "DisruptionTarget", Status: "True", Reason: "EvictionByEvictionAPI", Message: "Eviction API: evicting", Since: k.now(),
 				})
 			})
-			k.deletePod(it, effectiveGrace(it, grace))
+			k.deletePod(it, effectiveGracePeriod(it, grace))
 			k.runControllers()
 		}
 		return nil
@@ -225,14 +225,14 @@ func (s Store) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Duratio
 			return err
 		}
 		k.checkPodDeletion(call, it, grace)
-		k.checkBudgetOverride(call, it)
-		k.deletePod(it, effectiveGrace(it, grace))
+		k.checkDeletionRespectsBudget(call, it)
+		k.deletePod(it, effectiveGracePeriod(it, grace))
 		k.runControllers()
 		return nil
 	})
 }
 
-func effectiveGrace(it *item, grace *time.Duration) time.Duration {
+func effectiveGracePeriod(it *item, grace *time.Duration) time.Duration {
 	if grace != nil {
 		return *grace
 	}
@@ -241,14 +241,14 @@ func effectiveGrace(it *item, grace *time.Duration) time.Duration {
 
 // getPod returns the pod for a reference, or an error if the API server is down.
 func (k *Cluster) getPod(p kube.PodRef, host string) (*item, error) {
-	if err := k.checkReachable(host); err != nil {
+	if err := k.checkAPIServerUp(host); err != nil {
 		return nil, err
 	}
 	it := k.pods.findItem(p.Namespace, p.Name)
 	if it == nil {
 		return nil, lifecycle.Errorf(lifecycle.NotFound, "fakes.Kube", host, "pods %q not found", p.Name)
 	}
-	return it, checkUID(p.UID, it.rec.Pod.UID, "pods", p.Name, host)
+	return it, checkUIDPrecondition(p.UID, it.rec.Pod.UID, "pods", p.Name, host)
 }
 
 // nodeOfPod returns the node of a pod, for faults and records.
@@ -263,8 +263,8 @@ func (s Store) nodeOfPod(p kube.PodRef) string {
 	return it.rec.Pod.Node
 }
 
-// waitEvictTime waits for Config.EvictTime.
-func (k *Cluster) waitEvictTime(ctx context.Context, dryRun bool) error {
+// simulateEvictionLatency waits for Config.EvictTime.
+func (k *Cluster) simulateEvictionLatency(ctx context.Context, dryRun bool) error {
 	if k.cfg.EvictTime == 0 {
 		return nil
 	}
@@ -313,7 +313,7 @@ func (s Store) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string)
 		if it == nil {
 			return lifecycle.OpErrorf(lifecycle.NotFound, "fakes.Kube", "%s %q not found", q.Resource, q.Name)
 		}
-		if err := checkUID(uid, it.rec.objectMeta().UID, q.Resource, q.Name, ""); err != nil {
+		if err := checkUIDPrecondition(uid, it.rec.objectMeta().UID, q.Resource, q.Name, ""); err != nil {
 			return err
 		}
 		k.removeItem(it)
@@ -324,7 +324,7 @@ func (s Store) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid string)
 func (s Store) writeObject(ctx context.Context, op string, q kube.ObjectQuery, write func(*Cluster, *table) error) error {
 	k := s.k
 	return s.k.env.RunCall(ctx, simenv.Call{Op: op, Name: q.Resource, Detail: q.Namespace + "/" + q.Name, Writes: true}, func(*simenv.Call) error {
-		if err := k.checkReachable(""); err != nil {
+		if err := k.checkAPIServerUp(""); err != nil {
 			return err
 		}
 		t := k.findTable(q.Group, q.Resource)

@@ -63,8 +63,8 @@ func (t *table) inNamespace(namespace string) []*item {
 	return t.items[from:to]
 }
 
-// logEntry is one change of the store.
-type logEntry struct {
+// changeLogEntry is one change of the store.
+type changeLogEntry struct {
 	table    *table
 	old, new *record
 	version  int64
@@ -119,7 +119,7 @@ func (k *Cluster) insertRecord(t *table, rec *record) *item {
 	it := &item{table: t, namespace: m.Namespace, name: m.Name}
 	i, _ := t.searchIndex(m.Namespace, m.Name)
 	t.items = slices.Insert(t.items, i, it)
-	k.storeRecord(it, rec)
+	k.storeNewVersion(it, rec)
 	return it
 }
 
@@ -127,13 +127,13 @@ func (k *Cluster) addObject(t *table, m kube.Meta, body map[string]json.RawMessa
 	return k.insertRecord(t, &record{AnyObject: AnyObject{Object: &kube.Object{Meta: m}}, body: body})
 }
 
-// storeRecord replaces the record of an object by rec.
-func (k *Cluster) storeRecord(it *item, rec *record) {
+// storeNewVersion replaces the record of an object by rec.
+func (k *Cluster) storeNewVersion(it *item, rec *record) {
 	old := it.rec
 	k.version++
 	rec.objectMeta().Version = strconv.FormatInt(k.version, 10)
 	it.rec = rec
-	k.appendLog(logEntry{it.table, old, rec, k.version})
+	k.appendChangeAndWake(changeLogEntry{it.table, old, rec, k.version})
 	k.notifyControllers(it, old, rec)
 }
 
@@ -145,13 +145,13 @@ func (k *Cluster) removeItem(it *item) {
 	}
 	it.table.items = slices.Delete(it.table.items, i, i+1)
 	k.version++
-	k.appendLog(logEntry{it.table, it.rec, nil, k.version})
+	k.appendChangeAndWake(changeLogEntry{it.table, it.rec, nil, k.version})
 	k.notifyControllers(it, it.rec, nil)
 }
 
-func (k *Cluster) appendLog(l logEntry) {
+func (k *Cluster) appendChangeAndWake(l changeLogEntry) {
 	if len(k.log) >= 2*logSize {
-		k.log = append([]logEntry(nil), k.log[logSize:]...)
+		k.log = append([]changeLogEntry(nil), k.log[logSize:]...)
 		k.oldest = k.log[0].version - 1
 	}
 	k.log = append(k.log, l)
@@ -163,15 +163,15 @@ func (k *Cluster) isStored(it *item) bool {
 	return it.table.findItem(it.namespace, it.name) == it
 }
 
-func (k *Cluster) setPod(it *item, change func(*kube.Pod)) {
+func (k *Cluster) updatePod(it *item, change func(*kube.Pod)) {
 	p := *it.rec.Pod
 	change(&p)
 	rec := *it.rec
 	rec.Pod = &p
-	k.storeRecord(it, &rec)
+	k.storeNewVersion(it, &rec)
 }
 
-func (k *Cluster) setNode(it *item, change func(*kube.Node)) {
+func (k *Cluster) updateNode(it *item, change func(*kube.Node)) {
 	n := *it.rec.Node
 	change(&n)
 	if n.Unschedulable != it.rec.Node.Unschedulable {
@@ -182,23 +182,23 @@ func (k *Cluster) setNode(it *item, change func(*kube.Node)) {
 	}
 	rec := *it.rec
 	rec.Node = &n
-	k.storeRecord(it, &rec)
+	k.storeNewVersion(it, &rec)
 }
 
-func (k *Cluster) setObject(it *item, change func(*record)) {
+func (k *Cluster) updateObject(it *item, change func(*record)) {
 	o, rec := *it.rec.Object, *it.rec
 	rec.Object = &o
 	change(&rec)
-	k.storeRecord(it, &rec)
+	k.storeNewVersion(it, &rec)
 }
 
 // listRecords returns the matching records, sorted. If stale is set, listRecords returns the state before the last change of the kind.
 func (k *Cluster) listRecords(t *table, namespace, name string, stale bool) ([]*record, int64) {
 	if t == k.endpoints {
-		k.renewLeaderRecords()
+		k.renewPatroniLeaderRecords()
 	}
 	if t.Resource == "leases" && (namespace == "" || namespace == heartbeatNamespace) {
-		k.renewHeartbeats(t)
+		k.renewNodeLeases(t)
 	}
 	items := t.inNamespace(namespace)
 	if name != "" && (namespace != "" || !t.Namespaced) {
@@ -225,7 +225,7 @@ func (k *Cluster) listRecords(t *table, namespace, name string, stale bool) ([]*
 }
 
 // revertInList returns the list as it was before the change.
-func (l logEntry) revertInList(recs []*record, namespace, name string) []*record {
+func (l changeLogEntry) revertInList(recs []*record, namespace, name string) []*record {
 	if l.new != nil {
 		recs = slices.DeleteFunc(recs, func(r *record) bool { return r == l.new })
 	}

@@ -30,7 +30,7 @@ func (s Store) Watch(ctx context.Context, q Query, from int64, host string, on f
 		if t = k.findTable(q.Group, q.Resource); t == nil {
 			return unknownResourceError(q)
 		}
-		return k.checkReachable(host)
+		return k.checkAPIServerUp(host)
 	})
 	if err != nil {
 		return err
@@ -59,14 +59,14 @@ func (s Store) Watch(ctx context.Context, q Query, from int64, host string, on f
 
 var errWatchClosed = errors.New("the server ends the watch")
 
-// wakeup tells a watch when the next change is possible.
-type wakeup struct {
+// watchWaiter tells a watch when the next change is possible.
+type watchWaiter struct {
 	changed <-chan struct{}
 	in      time.Duration // until the next timer of the cluster; negative means never
 }
 
 // waitForChange waits for the next possible change, without the cluster's lock.
-func (n wakeup) waitForChange(ctx context.Context) error {
+func (n watchWaiter) waitForChange(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -85,37 +85,37 @@ func (n wakeup) waitForChange(ctx context.Context) error {
 }
 
 // nextChanges returns the changes after a version, or when to check again.
-func (s Store) nextChanges(t *table, q Query, from *int64, host string, ends int) ([]Change, wakeup, error) {
+func (s Store) nextChanges(t *table, q Query, from *int64, host string, ends int) ([]Change, watchWaiter, error) {
 	k := s.k
 	k.env.Lock()
 	defer k.env.Unlock()
 	k.env.RunDueTimers()
-	if err := k.checkReachable(host); err != nil {
-		return nil, wakeup{}, err
+	if err := k.checkAPIServerUp(host); err != nil {
+		return nil, watchWaiter{}, err
 	}
 	if k.watchEpoch != ends {
-		return nil, wakeup{}, errWatchClosed
+		return nil, watchWaiter{}, errWatchClosed
 	}
 	if t == k.endpoints {
-		k.renewLeaderRecords()
+		k.renewPatroniLeaderRecords()
 	}
 	if *from < k.oldest {
-		return nil, wakeup{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w", &kube.GoneError{Version: fmt.Sprint(*from)})
+		return nil, watchWaiter{}, lifecycle.Errorf(lifecycle.Conflict, "fakes.Kube", host, "%w", &kube.GoneError{Version: fmt.Sprint(*from)})
 	}
 	changes := k.changesSince(t, q, *from)
 	*from = max(*from, k.version)
 	if len(changes) > 0 {
-		return changes, wakeup{}, nil
+		return changes, watchWaiter{}, nil
 	}
 	if k.changed == nil {
 		k.changed = make(chan struct{})
 	}
-	return nil, wakeup{changed: k.changed, in: k.env.UntilNextTimer()}, nil
+	return nil, watchWaiter{changed: k.changed, in: k.env.UntilNextTimer()}, nil
 }
 
 // changesSince returns the changes after a version that match q.
 func (k *Cluster) changesSince(t *table, q Query, from int64) []Change {
-	i, _ := slices.BinarySearchFunc(k.log, from+1, func(l logEntry, v int64) int { return int(l.version - v) })
+	i, _ := slices.BinarySearchFunc(k.log, from+1, func(l changeLogEntry, v int64) int { return int(l.version - v) })
 	var changes []Change
 	for _, l := range k.log[i:] {
 		if l.table != t {

@@ -29,7 +29,7 @@ func (r repeatingRunner) Run(ctx context.Context, node lifecycle.Node, cmd lifec
 		cmd.Stdin = bytes.NewReader(stdin)
 	}
 	result, err := r.Runner.Run(ctx, node, cmd)
-	if r.s.takeOutcome(ctx).repeat {
+	if r.s.takeLastCallOutcome(ctx).repeat {
 		if stdin != nil {
 			cmd.Stdin = bytes.NewReader(stdin)
 		}
@@ -47,7 +47,7 @@ type repeatingPower struct {
 // Do executes a power command, twice for the fault [Repeat].
 func (b repeatingPower) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	err := b.Controller.Do(ctx, bmc, a)
-	if b.s.takeOutcome(ctx).repeat {
+	if b.s.takeLastCallOutcome(ctx).repeat {
 		_ = b.Controller.Do(context.WithValue(ctx, bypassKey{}, true), bmc, a)
 	}
 	return err

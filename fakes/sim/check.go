@@ -51,14 +51,14 @@ func (s *simulator) checkFinalState() {
 		case strings.Contains(strings.ReplaceAll(status.Message, "panicked: "+injectedPanic, ""), "panicked: "):
 			s.addViolation("panic", "run %s of %s ended %s: %s", id, status.Target, status.State, status.Message)
 		case status.State == lifecycle.StateOpen:
-			s.addViolation("I12", "run %s of %s is still open, and no controller drives it: %s", id, status.Target, s.describeStall(id))
+			s.addViolation("I12", "run %s of %s is still open, and no controller drives it: %s", id, status.Target, s.describeStalledRun(id))
 		case status.State != lifecycle.StateDone && status.Message == "":
 			s.addViolation("I11", "run %s of %s ended %s without a message", id, status.Target, status.State)
 		case status.State == lifecycle.StateDone:
 			done[status.Target] = true
 		}
 	}
-	s.checkDoneDespiteRestarts(done)
+	s.checkRunsSurviveControllerFaults(done)
 	s.hashFinalState()
 }
 
@@ -80,9 +80,9 @@ func (s *simulator) findStepAfterFinally(ctx context.Context, run string) string
 	return ""
 }
 
-// checkDoneDespiteRestarts checks that all runs are done if there were only faults that stop controllers. If several controllers were
+// checkRunsSurviveControllerFaults checks that all runs are done if there were only faults that stop controllers. If several controllers were
 // running, one successful run per node is enough, because another run may have found its work already done.
-func (s *simulator) checkDoneDespiteRestarts(done map[string]bool) {
+func (s *simulator) checkRunsSurviveControllerFaults(done map[string]bool) {
 	gentle, alone := s.hadOnlyControllerFaults()
 	if !gentle {
 		return
@@ -100,15 +100,15 @@ func (s *simulator) hashFinalState() {
 		fmt.Fprintln(s.hash, e.Run, e.Target, e.State)
 	}
 	for _, m := range s.cluster.Machines() {
-		_, _ = s.hash.Write([]byte(s.cluster.Snapshot(m.Name())))
+		_, _ = s.hash.Write([]byte(s.cluster.DescribeNodeState(m.Name())))
 	}
 	for _, b := range s.violations {
 		fmt.Fprintln(s.hash, b.Invariant)
 	}
 }
 
-// recordWait records the reason of a run's wait.
-func (s *simulator) recordWait(e lifecycle.Event) {
+// recordWaitReason records the reason of a run's wait.
+func (s *simulator) recordWaitReason(e lifecycle.Event) {
 	if e.Type != lifecycle.EventWait {
 		return
 	}
@@ -117,7 +117,7 @@ func (s *simulator) recordWait(e lifecycle.Event) {
 	s.waits[e.Run] = e.Step + ": " + e.Detail
 }
 
-func (s *simulator) describeStall(run string) string {
+func (s *simulator) describeStalledRun(run string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var said []string
@@ -137,7 +137,7 @@ func (s *simulator) describeOpenRuns() string {
 	runs, _ := s.cluster.Journal().Find(ctx, lifecycle.Query{Open: true})
 	var open []string
 	for _, h := range slices.Backward(runs) {
-		open = append(open, fmt.Sprintf("%s of %s (%s)", h.Run, h.Target, s.describeStall(h.Run)))
+		open = append(open, fmt.Sprintf("%s of %s (%s)", h.Run, h.Target, s.describeStalledRun(h.Run)))
 	}
 	if len(open) == 0 {
 		return "no run is open, but a process has not returned"

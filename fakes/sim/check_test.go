@@ -73,13 +73,13 @@ func TestShrink(t *testing.T) {
 		Work: singleStepWork(lifecycle.Step{Effect: lifecycle.Idempotent, Do: func(ctx context.Context) error {
 			h := ctx.Value(hostKey{}).(ncn.Host)
 			api := clusterFromContext(ctx)
-			if err := bss.Arm(ctx, api.BSS(), api.Machine(h.Name).XName()); err != nil {
+			if err := bss.ArmDiskWipe(ctx, api.BSS(), api.Machine(h.Name).XName()); err != nil {
 				return err
 			}
-			if _, err := api.BSS().LastFetch(ctx, api.Machine(h.Name).XName(), bss.BootScript); err != nil {
+			if _, err := api.BSS().LastFetchTime(ctx, api.Machine(h.Name).XName(), bss.BootScript); err != nil {
 				return err // it stays armed
 			}
-			return bss.Disarm(ctx, api.BSS(), api.Machine(h.Name).XName())
+			return bss.DisarmDiskWipe(ctx, api.BSS(), api.Machine(h.Name).XName())
 		}}),
 	}
 	work := cfg.Work

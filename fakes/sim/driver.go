@@ -68,8 +68,8 @@ func newSimulator(cfg Config) *simulator {
 	if cfg.Prepare != nil {
 		cfg.Prepare(s.cluster)
 	}
-	s.cluster.OnCall(s.beforeCall, s.afterCall)
-	s.faults = s.planFaults()
+	s.cluster.OnCall(s.blockCallUntilReleased, s.applyOutcomeAfterCall)
+	s.faults = s.generateFaults()
 	return s
 }
 
@@ -91,7 +91,7 @@ func (s *simulator) run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s.root = ctx
-	s.startProcess(ctx)
+	s.startMainProcess(ctx)
 	for s.runStep() {
 	}
 	s.mu.Lock()
@@ -105,7 +105,7 @@ func (s *simulator) run(ctx context.Context) {
 	}
 	s.work.Wait()
 	time.Sleep(time.Hour) // for delayed effects
-	s.cluster.Advance()
+	s.cluster.RunDueTimers()
 	s.elapsed = time.Since(s.startTime)
 	s.checkFinalState()
 }
@@ -113,7 +113,7 @@ func (s *simulator) run(ctx context.Context) {
 // runStep executes one step of the simulation, and returns false at the end.
 func (s *simulator) runStep() bool {
 	synctest.Wait()
-	s.drainWake()
+	s.clearWakeSignal()
 	s.runDueActions()
 	switch {
 	case s.step >= s.MaxSteps:
@@ -122,7 +122,7 @@ func (s *simulator) runStep() bool {
 	case s.RecoveryTimeout > 0 && time.Since(s.lastFaultEnd) > s.RecoveryTimeout:
 		s.addViolation("I11", "the runs have not ended %v after the last fault: %s", s.RecoveryTimeout, s.describeOpenRuns())
 		return false
-	case s.allEnded() && len(s.scheduled) == 0:
+	case s.allProcessesEnded() && len(s.scheduled) == 0:
 		return false
 	}
 	ready := s.releasableCalls()
@@ -159,7 +159,7 @@ func (s *simulator) waitForEvent(until time.Time) {
 	}
 }
 
-func (s *simulator) drainWake() {
+func (s *simulator) clearWakeSignal() {
 	select {
 	case <-s.wake:
 	default:
@@ -195,7 +195,7 @@ func (s *simulator) runDueActions() {
 	}
 }
 
-func (s *simulator) allEnded() bool {
+func (s *simulator) allProcessesEnded() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.processes {
@@ -209,15 +209,15 @@ func (s *simulator) allEnded() bool {
 // releaseCall lets a call pass, with the next matching fault.
 func (s *simulator) releaseCall(g *blockedCall) {
 	s.step++
-	s.startFaults(g)
-	if g.p.paused || g.p.dead || !s.isParked(g) {
+	s.startDueFaults(g)
+	if g.p.paused || g.p.dead || !s.isCallBlocked(g) {
 		return
 	}
-	v, fault := s.decideOutcome(g)
+	v, fault := s.applyFaultsToCall(g)
 	s.traceCall(g, fault)
-	arrived := s.countArrivals()
-	for _, same := range s.identicalReads(g) {
-		s.unparkCall(same)
+	arrived := s.countArrivedCalls()
+	for _, same := range s.identicalJournalReads(g) {
+		s.removeBlockedCall(same)
 		same.open <- v
 	}
 	synctest.Wait()
@@ -225,13 +225,13 @@ func (s *simulator) releaseCall(g *blockedCall) {
 		s.collectViolations()
 	}
 	if g.p.lapsed && g.op == journalOps+"holds" {
-		s.releaseFencedWrites(g, arrived)
+		s.releaseWritesAfterLeaseCheck(g, arrived)
 	}
 }
 
-// identicalReads returns g and all indistinguishable reads of the journal, which come from different goroutines. They pass together,
+// identicalJournalReads returns g and all indistinguishable reads of the journal, which come from different goroutines. They pass together,
 // because their order is random.
-func (s *simulator) identicalReads(g *blockedCall) []*blockedCall {
+func (s *simulator) identicalJournalReads(g *blockedCall) []*blockedCall {
 	if g.op != journalOps+"records" && g.op != journalOps+"holds" {
 		return []*blockedCall{g}
 	}
@@ -244,15 +244,15 @@ func (s *simulator) identicalReads(g *blockedCall) []*blockedCall {
 	return all
 }
 
-// countArrivals returns the number of calls that have arrived at gates.
-func (s *simulator) countArrivals() int {
+// countArrivedCalls returns the number of calls that have arrived at gates.
+func (s *simulator) countArrivedCalls() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.seq
 }
 
-// releaseFencedWrites releases the writes that follow a check of the lease, before another controller can take over. The package documentation explains why a controller is not stopped in between.
-func (s *simulator) releaseFencedWrites(look *blockedCall, arrived int) {
+// releaseWritesAfterLeaseCheck releases the writes that follow a check of the lease, before another controller can take over. The package documentation explains why a controller is not stopped in between.
+func (s *simulator) releaseWritesAfterLeaseCheck(look *blockedCall, arrived int) {
 	for _, g := range slices.Clone(s.releasableCalls()) {
 		if g.p == look.p && g.run == look.run && g.writes && g.seq > arrived {
 			s.releaseCall(g)

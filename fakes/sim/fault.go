@@ -59,12 +59,12 @@ const (
 )
 
 // Kinds returns all kinds.
-func Kinds() []Kind { return append(baseKinds(), extraKinds()...) }
+func Kinds() []Kind { return append(baseFaultKinds(), extraFaultKinds()...) }
 
-// extraKinds returns the kinds that are drawn separately, so that old seeds still give the same faults.
-func extraKinds() []Kind { return []Kind{AcquireHeld, JournalRead, StopAtEnd, Deadline, Panic} }
+// extraFaultKinds returns the kinds that are drawn separately, so that old seeds still give the same faults.
+func extraFaultKinds() []Kind { return []Kind{AcquireHeld, JournalRead, StopAtEnd, Deadline, Panic} }
 
-func baseKinds() []Kind {
+func baseFaultKinds() []Kind {
 	return []Kind{
 		Crash, CrashAfter, Pause, SecondController, JournalFull, JournalLost, ClockStep, Refuse, LoseReply, Hang, Slow, Late, Ignore,
 		Repeat, Stale, WrongPowerState, CorruptObject, Partition, NodeCrash, AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel,
@@ -73,10 +73,10 @@ func baseKinds() []Kind {
 	}
 }
 
-// defaultKinds returns the default choice of the older kinds: all except [Stale], because the real boot script service returns the
+// defaultFaultKinds returns the default choice of the older kinds: all except [Stale], because the real boot script service returns the
 // last write. Slow replaces Stale, so that old seeds still give the same faults.
-func defaultKinds() []Kind {
-	all := baseKinds()
+func defaultFaultKinds() []Kind {
+	all := baseFaultKinds()
 	all[slices.Index(all, Stale)] = Slow
 	return all
 }
@@ -113,8 +113,8 @@ func (f *Fault) randomDuration(low, high time.Duration) time.Duration {
 	return low + time.Duration(f.randomBelow(1<<20))*(high-low)/(1<<20)
 }
 
-// planFaults returns the faults for the seed.
-func (s *simulator) planFaults() []*Fault {
+// generateFaults returns the faults for the seed.
+func (s *simulator) generateFaults() []*Fault {
 	if s.MaxFaults <= 0 || len(s.Faults) == 0 {
 		return nil
 	}
@@ -131,18 +131,18 @@ func (s *simulator) planFaults() []*Fault {
 		}
 	}
 	if s.original.Faults == nil {
-		all = append(all, s.planExtraFaults()...)
+		all = append(all, s.generateExtraFaults()...)
 	}
 	slices.SortStableFunc(all, func(a, b *Fault) int { return cmp.Compare(a.Step, b.Step) })
 	return all
 }
 
-// planExtraFaults returns up to two faults of the newer kinds, with the numbers MaxFaults and MaxFaults+1.
-func (s *simulator) planExtraFaults() []*Fault {
+// generateExtraFaults returns up to two faults of the newer kinds, with the numbers MaxFaults and MaxFaults+1.
+func (s *simulator) generateExtraFaults() []*Fault {
 	rng := s.randFor("newer faults")
 	var all []*Fault
 	for i := range rng.IntN(3) {
-		f := &Fault{Number: s.MaxFaults + i, Kind: extraKinds()[rng.IntN(len(extraKinds()))], Step: 1 + rng.IntN(s.FaultHorizon), randomState: rng.Uint64() | 1}
+		f := &Fault{Number: s.MaxFaults + i, Kind: extraFaultKinds()[rng.IntN(len(extraFaultKinds()))], Step: 1 + rng.IntN(s.FaultHorizon), randomState: rng.Uint64() | 1}
 		if !slices.Contains(s.SkipFaults, f.Number) {
 			all = append(all, f)
 		}
@@ -150,7 +150,7 @@ func (s *simulator) planExtraFaults() []*Fault {
 	return all
 }
 
-func (s *simulator) markFired(f *Fault, format string, args ...any) {
+func (s *simulator) markFaultFired(f *Fault, format string, args ...any) {
 	f.Fired, f.Step = true, s.step
 	f.Detail = fmt.Sprintf(format, args...)
 	s.extendFaultPeriod(0)
@@ -178,16 +178,16 @@ func (s *simulator) hadOnlyControllerFaults() (gentle, alone bool) {
 	return true, alone
 }
 
-// decideOutcome returns the effect of partitions and faults on a call.
-func (s *simulator) decideOutcome(g *blockedCall) (callOutcome, string) {
-	if v, why := s.partitionOutcome(g); why != "" {
+// applyFaultsToCall returns the effect of partitions and faults on a call.
+func (s *simulator) applyFaultsToCall(g *blockedCall) (callOutcome, string) {
+	if v, why := s.applyPartitionsToCall(g); why != "" {
 		return v, why
 	}
 	for _, f := range s.faults {
 		if f.Step > s.step {
 			break
 		}
-		if f.Fired || !canAffectCall(f.Kind, g) || f.writes && !g.writes {
+		if f.Fired || !faultCanAffectCall(f.Kind, g) || f.writes && !g.writes {
 			continue
 		}
 		if f.skip > 0 {
@@ -200,8 +200,8 @@ func (s *simulator) decideOutcome(g *blockedCall) (callOutcome, string) {
 	return callOutcome{}, ""
 }
 
-// canAffectCall reports whether a fault of this kind can affect the call.
-func canAffectCall(k Kind, g *blockedCall) bool {
+// faultCanAffectCall reports whether a fault of this kind can affect the call.
+func faultCanAffectCall(k Kind, g *blockedCall) bool {
 	op := fakes.Op(g.op)
 	switch k {
 	case Crash, CrashAfter:
@@ -240,15 +240,15 @@ const injectedPanic = "injected fault"
 // injectCallFault applies the fault to the call.
 func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
 	w, m := s.cluster, fakes.Match{Op: fakes.Op(g.op), Host: g.host, Name: g.name}
-	s.markFired(f, "")
+	s.markFaultFired(f, "")
 	switch f.Kind {
 	case Crash, CrashAfter:
-		return s.injectCrash(f, g)
+		return s.crashAndRestartProcess(f, g)
 	case JournalFull:
 		d := f.randomDuration(0, 20*time.Minute)
 		f.Detail = fmt.Sprintf("for %v", d.Round(time.Second))
-		s.addPartition(partition{p: g.p, journal: true, until: time.Now().Add(d)}, d)
-		v, _ := s.partitionOutcome(g)
+		s.addNetworkPartition(partition{p: g.p, journal: true, until: time.Now().Add(d)}, d)
+		v, _ := s.applyPartitionsToCall(g)
 		return v
 	case JournalLost:
 		return callOutcome{lost: lifecycle.Errorf(lifecycle.Unknown, "journal.Append", g.host, "the record was written, and the reply was lost (injected fault)")}
@@ -300,11 +300,11 @@ func (s *simulator) injectCallFault(f *Fault, g *blockedCall) callOutcome {
 	return callOutcome{}
 }
 
-// injectCrash kills the process at the call, and starts a new one later.
-func (s *simulator) injectCrash(f *Fault, g *blockedCall) callOutcome {
+// crashAndRestartProcess kills the process at the call, and starts a new one later.
+func (s *simulator) crashAndRestartProcess(f *Fault, g *blockedCall) callOutcome {
 	d := f.randomDuration(0, 15*time.Minute)
 	f.Detail = fmt.Sprintf("%s, restarted after %v", g.p.Name, d.Round(time.Second))
-	s.scheduleAfter(d, func() { s.startWork(s.root, g.p.work) })
+	s.scheduleAfter(d, func() { s.startProcessWithWork(s.root, g.p.work) })
 	if f.randomBelow(4) == 0 {
 		f.hadAdminAction = true
 		s.scheduleAfter(d/2, func() {
@@ -328,13 +328,13 @@ type partition struct {
 	until   time.Time
 }
 
-func (s *simulator) addPartition(c partition, d time.Duration) {
+func (s *simulator) addNetworkPartition(c partition, d time.Duration) {
 	s.partitions = append(s.partitions, c)
 	s.extendFaultPeriod(d)
 }
 
-// partitionOutcome returns the effect of partitions on a call.
-func (s *simulator) partitionOutcome(g *blockedCall) (callOutcome, string) {
+// applyPartitionsToCall returns the effect of partitions on a call.
+func (s *simulator) applyPartitionsToCall(g *blockedCall) (callOutcome, string) {
 	for _, c := range s.partitions {
 		switch {
 		case c.p != g.p || !time.Now().Before(c.until) || c.journal && g.op != "journal.append" || !c.journal && !g.isClusterCall():

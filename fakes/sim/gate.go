@@ -44,8 +44,8 @@ type bypassKey struct{}
 
 type processKey struct{}
 
-// beforeCall makes each call of a process to the cluster wait for the simulator.
-func (s *simulator) beforeCall(c fakes.Call) error {
+// blockCallUntilReleased makes each call of a process to the cluster wait for the simulator.
+func (s *simulator) blockCallUntilReleased(c fakes.Call) error {
 	ctx := c.Context()
 	if ctx == nil || ctx.Value(bypassKey{}) != nil {
 		return nil
@@ -79,8 +79,8 @@ type callKey struct {
 	host, name string
 }
 
-// afterCall applies the rest of the verdict after the call's effect.
-func (s *simulator) afterCall(c fakes.Call) error {
+// applyOutcomeAfterCall applies the rest of the verdict after the call's effect.
+func (s *simulator) applyOutcomeAfterCall(c fakes.Call) error {
 	key := callKey{c.Context(), c.Op, c.Host, c.Name}
 	s.mu.Lock()
 	v, ok := s.outstanding[key]
@@ -95,8 +95,8 @@ func (s *simulator) afterCall(c fakes.Call) error {
 	return v.lost
 }
 
-// takeOutcome returns and removes the outcome of the last call with ctx, for the adapters in this package.
-func (s *simulator) takeOutcome(ctx context.Context) callOutcome {
+// takeLastCallOutcome returns and removes the outcome of the last call with ctx, for the adapters in this package.
+func (s *simulator) takeLastCallOutcome(ctx context.Context) callOutcome {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	v := s.marked[ctx]
@@ -118,14 +118,14 @@ func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOut
 	s.parked = append(s.parked, g)
 	s.mu.Unlock()
 	if ctx.Err() == nil { // an expired call is not announced, because such a last call of a wait depends on timing
-		s.wakeDriver()
+		s.wakeSimulationLoop()
 	}
 	select {
 	case v := <-g.open:
 		return v, nil
 	case <-ctx.Done():
 	}
-	s.unparkCall(g)
+	s.removeBlockedCall(g)
 	kind := lifecycle.KindOf(ctx.Err())
 	if g.writes {
 		kind = lifecycle.Unknown
@@ -133,20 +133,20 @@ func (s *simulator) waitForRelease(ctx context.Context, g *blockedCall) (callOut
 	return callOutcome{}, lifecycle.Errorf(kind, g.op, g.host, "no answer: %w", ctx.Err())
 }
 
-func (s *simulator) unparkCall(g *blockedCall) {
+func (s *simulator) removeBlockedCall(g *blockedCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.parked = slices.DeleteFunc(s.parked, func(other *blockedCall) bool { return other == g })
 }
 
-func (s *simulator) isParked(g *blockedCall) bool {
+func (s *simulator) isCallBlocked(g *blockedCall) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Contains(s.parked, g)
 }
 
-// wakeDriver wakes the simulator if it is in waitForEvent.
-func (s *simulator) wakeDriver() {
+// wakeSimulationLoop wakes the simulator if it is in waitForEvent.
+func (s *simulator) wakeSimulationLoop() {
 	select {
 	case s.wake <- struct{}{}:
 	default:

@@ -15,8 +15,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// startFaults starts the due faults that do not affect a single call. g is the current call.
-func (s *simulator) startFaults(g *blockedCall) {
+// startDueFaults starts the due faults that do not affect a single call. g is the current call.
+func (s *simulator) startDueFaults(g *blockedCall) {
 	for _, f := range s.faults {
 		if f.Step > s.step {
 			return
@@ -27,23 +27,23 @@ func (s *simulator) startFaults(g *blockedCall) {
 		switch f.Kind {
 		case Pause:
 			if !f.inStep || g.step != "" && g.isClusterCall() && !g.writes {
-				s.injectPause(f, g.p)
+				s.pauseProcessPastLease(f, g.p)
 			}
 		case SecondController:
-			s.markFired(f, "")
-			s.startProcess(s.root)
+			s.markFaultFired(f, "")
+			s.startMainProcess(s.root)
 			synctest.Wait()
 		case Alias:
-			s.startAliasRebuild(f, s.pickHost(f, g))
+			s.startRebuildUnderAlias(f, s.pickFaultHost(f, g))
 			synctest.Wait()
 		case ClockStep:
-			s.injectClockStep(f, g.p)
+			s.injectClockJump(f, g.p)
 		case Partition:
 			s.injectPartition(f, g)
 		case StopAtEnd:
 			s.injectStopInFinally(f, g)
 		case Deadline:
-			s.injectDeadline(f, g)
+			s.advanceClockPastDeadline(f, g)
 		case AdminOff, AdminReboot, AdminDisk, AdminMount, AdminParam, AdminDisarm, Cancel, Misroute, AdminCordon, AdminUncordon, KubeletStop, KubeDown, KubeCompact:
 			if f.begins && (g.op != "journal.append" || !strings.HasPrefix(g.name, string(lifecycle.RecordIntent))) {
 				continue
@@ -52,13 +52,13 @@ func (s *simulator) startFaults(g *blockedCall) {
 				f.skip--
 				continue
 			}
-			s.injectAdminAction(f.Kind, f, s.pickHost(f, g))
+			s.injectAdminAction(f.Kind, f, s.pickFaultHost(f, g))
 		}
 	}
 }
 
-// pickHost returns the host of the call in most cases, and otherwise a random host.
-func (s *simulator) pickHost(f *Fault, g *blockedCall) string {
+// pickFaultHost returns the host of the call in most cases, and otherwise a random host.
+func (s *simulator) pickFaultHost(f *Fault, g *blockedCall) string {
 	all := s.cluster.Machines()
 	if s.cluster.Machine(g.host) != nil && f.randomBelow(4) > 0 {
 		return g.host
@@ -66,8 +66,8 @@ func (s *simulator) pickHost(f *Fault, g *blockedCall) string {
 	return all[f.randomBelow(len(all))].Name()
 }
 
-// injectPause pauses a process until its lease is lost, and another process takes over.
-func (s *simulator) injectPause(f *Fault, p *Process) {
+// pauseProcessPastLease pauses a process until its lease is lost, and another process takes over.
+func (s *simulator) pauseProcessPastLease(f *Fault, p *Process) {
 	if p.paused || p.dead || time.Now().Before(p.busy) {
 		return
 	}
@@ -78,7 +78,7 @@ func (s *simulator) injectPause(f *Fault, p *Process) {
 			break
 		}
 		s.traceCall(g, "")
-		s.unparkCall(g)
+		s.removeBlockedCall(g)
 		g.open <- callOutcome{}
 		synctest.Wait()
 	}
@@ -89,10 +89,10 @@ func (s *simulator) injectPause(f *Fault, p *Process) {
 	if f.randomBelow(2) == 0 {
 		d = f.randomDuration(2*time.Minute, 2*time.Hour)
 	}
-	s.markFired(f, "%s for %v", p.Name, d.Round(time.Second))
+	s.markFaultFired(f, "%s for %v", p.Name, d.Round(time.Second))
 	p.paused, p.lapsed = true, true
-	p.mem.Expire()
-	s.scheduleAfter(f.randomDuration(0, min(d, time.Minute)), func() { s.startWork(s.root, p.work) })
+	p.mem.ExpireLeases()
+	s.scheduleAfter(f.randomDuration(0, min(d, time.Minute)), func() { s.startProcessWithWork(s.root, p.work) })
 	s.scheduleAfter(d, func() { p.paused = false })
 }
 
@@ -105,9 +105,9 @@ func (s *simulator) pendingWriteOf(p *Process) *blockedCall {
 	return nil
 }
 
-func (s *simulator) injectClockStep(f *Fault, p *Process) {
+func (s *simulator) injectClockJump(f *Fault, p *Process) {
 	d := f.randomDuration(-time.Hour, time.Hour)
-	s.markFired(f, "%s by %v", p.Name, d.Round(time.Second))
+	s.markFaultFired(f, "%s by %v", p.Name, d.Round(time.Second))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	p.offset += d
@@ -123,21 +123,21 @@ func (s *simulator) injectStopInFinally(f *Fault, g *blockedCall) {
 		return
 	}
 	d := f.randomDuration(0, 15*time.Minute)
-	s.markFired(f, "%s in %s, restarted after %v", g.p.Name, g.step, d.Round(time.Second))
-	s.scheduleAfter(d, func() { s.startWork(s.root, g.p.work) })
+	s.markFaultFired(f, "%s in %s, restarted after %v", g.p.Name, g.step, d.Round(time.Second))
+	s.scheduleAfter(d, func() { s.startProcessWithWork(s.root, g.p.work) })
 	g.p.stopped = true
 	g.p.cancel()
 	synctest.Wait()
 }
 
-// injectDeadline advances the process's clock by its rollout's HostDeadline.
-func (s *simulator) injectDeadline(f *Fault, g *blockedCall) {
+// advanceClockPastDeadline advances the process's clock by its rollout's HostDeadline.
+func (s *simulator) advanceClockPastDeadline(f *Fault, g *blockedCall) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if g.p.deadline == 0 || !g.isClusterCall() || g.step == "" {
 		return
 	}
-	s.markFired(f, "%s, in %s of %s", g.p.Name, g.step, g.host)
+	s.markFaultFired(f, "%s, in %s of %s", g.p.Name, g.step, g.host)
 	g.p.offset += g.p.deadline
 }
 
@@ -147,10 +147,10 @@ func (s *simulator) injectPartition(f *Fault, g *blockedCall) {
 	c := partition{p: g.p, until: time.Now().Add(d), oneWay: f.randomBelow(3) == 0}
 	c.prefix = [...]string{"", "power.", "exec", "bss.", "store.", "kube."}[f.randomBelow(6)]
 	if c.prefix == "" || f.randomBelow(2) == 0 {
-		c.host = s.pickHost(f, g)
+		c.host = s.pickFaultHost(f, g)
 	}
-	s.markFired(f, "%s from %q of %q for %v, one way %v", g.p.Name, c.prefix, c.host, d.Round(time.Second), c.oneWay)
-	s.addPartition(c, d)
+	s.markFaultFired(f, "%s from %q of %q for %v, one way %v", g.p.Name, c.prefix, c.host, d.Round(time.Second), c.oneWay)
+	s.addNetworkPartition(c, d)
 }
 
 // injectAdminAction simulates an action of an administrator, or a misrouted address.
@@ -174,12 +174,12 @@ func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
 	case AdminDisk:
 		s.addDisk(m, "")
 	case AdminMount:
-		s.cluster.Advance()
+		s.cluster.RunDueTimers()
 		said = mountLastDisk(m)
 	case AdminParam:
-		s.addBootParam(m, f)
+		s.setRandomCrashkernelParam(m, f)
 	case AdminDisarm:
-		if err := bss.Disarm(context.Background(), s.cluster.BSS(), m.XName()); err != nil {
+		if err := bss.DisarmDiskWipe(context.Background(), s.cluster.BSS(), m.XName()); err != nil {
 			said = err.Error()
 		}
 	case Cancel:
@@ -198,10 +198,10 @@ func (s *simulator) injectAdminAction(k Kind, f *Fault, host string) {
 		s.cluster.Kubernetes().StopAPIServer(d)
 		s.extendFaultPeriod(d)
 	case KubeCompact:
-		s.cluster.Kubernetes().Compact()
+		s.cluster.Kubernetes().CompactWatchHistory()
 	}
 	if f.Kind == k {
-		s.markFired(f, "%s %s", m.Name(), said)
+		s.markFaultFired(f, "%s %s", m.Name(), said)
 	} else {
 		f.Detail += fmt.Sprintf("; meanwhile %s %s %s", k, m.Name(), said)
 	}
@@ -240,7 +240,7 @@ func AddDisk(m *fakes.Machine, signature string) {
 
 // mountLastDisk mounts the last disk, if it is empty.
 func mountLastDisk(m *fakes.Machine) string {
-	for _, name := range m.Files("/run/lifecycle/wipe") {
+	for _, name := range m.ListPathsUnder("/run/lifecycle/wipe") {
 		if strings.HasSuffix(name, "/alive") {
 			return "is being erased" // no program can close the gap between the node's last check and its first write
 		}
@@ -271,8 +271,8 @@ func (s *simulator) cancelOpenRun(m *fakes.Machine) string {
 	return "has no open run"
 }
 
-// addBootParam changes a node's boot parameters, as another client.
-func (s *simulator) addBootParam(m *fakes.Machine, f *Fault) {
+// setRandomCrashkernelParam changes a node's boot parameters, as another client.
+func (s *simulator) setRandomCrashkernelParam(m *fakes.Machine, f *Fault) {
 	ctx, api := context.Background(), s.cluster.BSS()
 	e, err := api.Get(ctx, m.XName())
 	if err != nil {
@@ -299,7 +299,7 @@ func (s *simulator) injectMisroute(m *fakes.Machine, f *Fault) string {
 	if err != nil {
 		return ""
 	}
-	_ = keeper.KeepHostKeys(context.Background(), node, []string{m.AuthorizedKey(), other.AuthorizedKey()})
+	_ = keeper.KeepHostKeys(context.Background(), node, []string{m.PublicHostKey(), other.PublicHostKey()})
 	s.cluster.Misroute(m.Name(), other.Name())
 	if f.randomBelow(2) == 0 {
 		s.scheduleAfter(f.randomDuration(time.Second, time.Hour), func() { s.cluster.Misroute(m.Name(), m.Name()) })

@@ -22,12 +22,12 @@ func (a aliasInventory) Node(ctx context.Context, name string) (lifecycle.Node, 
 	return a.Inventory.Node(ctx, strings.TrimSuffix(name, aliasSuffix))
 }
 
-// startAliasRebuild starts the second program. If the program's run is refused, the program ends. Otherwise, the program completes its
+// startRebuildUnderAlias starts the second program. If the program's run is refused, the program ends. Otherwise, the program completes its
 // run.
-func (s *simulator) startAliasRebuild(f *Fault, host string) {
+func (s *simulator) startRebuildUnderAlias(f *Fault, host string) {
 	id := fmt.Sprintf("alias-%d", f.Number)
-	s.markFired(f, "%s%s is rebuilt as run %s", host, aliasSuffix, id)
-	s.startWork(s.root, func(ctx context.Context, p *Process) error {
+	s.markFaultFired(f, "%s%s is rebuilt as run %s", host, aliasSuffix, id)
+	s.startProcessWithWork(s.root, func(ctx context.Context, p *Process) error {
 		for round := range maxRounds {
 			status, err := lifecycle.StatusOf(ctx, p.Journal, id)
 			switch {

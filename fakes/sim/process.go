@@ -47,7 +47,7 @@ type Process struct {
 func (p *Process) Options() []lifecycle.Option {
 	return []lifecycle.Option{
 		lifecycle.WithJournal(p.Journal), lifecycle.WithOwner(p.Name), lifecycle.WithClock(p.Now),
-		lifecycle.WithActor("sim"), lifecycle.WithObserver(p.s.recordWait),
+		lifecycle.WithActor("sim"), lifecycle.WithObserver(p.s.recordWaitReason),
 	}
 }
 
@@ -82,7 +82,7 @@ func (p *Process) ForEachHost(ctx context.Context, hosts []string, width int, f 
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			errs[i] = p.recoverPanic(func() error { return f(WithCallerName(ctx, host), host) })
+			errs[i] = p.runReportingPanic(func() error { return f(WithCallerName(ctx, host), host) })
 		})
 	}
 	wg.Wait()
@@ -94,8 +94,8 @@ func (p *Process) ForEachHost(ctx context.Context, hosts []string, width int, f 
 	return nil
 }
 
-// recoverPanic calls f, and reports a panic as a violation, so that the seed is printed.
-func (p *Process) recoverPanic(f func() error) (err error) {
+// runReportingPanic calls f, and reports a panic as a violation, so that the seed is printed.
+func (p *Process) runReportingPanic(f func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
 			err = fmt.Errorf("panic: %v", r)
@@ -105,10 +105,12 @@ func (p *Process) recoverPanic(f func() error) (err error) {
 	return f()
 }
 
-// startProcess starts a process of the program under test.
-func (s *simulator) startProcess(ctx context.Context) *Process { return s.startWork(ctx, s.Work) }
+// startMainProcess starts a process of the program under test.
+func (s *simulator) startMainProcess(ctx context.Context) *Process {
+	return s.startProcessWithWork(ctx, s.Work)
+}
 
-func (s *simulator) startWork(ctx context.Context, work Work) *Process {
+func (s *simulator) startProcessWithWork(ctx context.Context, work Work) *Process {
 	s.mu.Lock()
 	p := &Process{s: s, work: work, number: len(s.processes) + 1, Cluster: s.cluster}
 	p.Name = fmt.Sprintf("c%d", p.number)
@@ -128,19 +130,19 @@ func (s *simulator) startWork(ctx context.Context, work Work) *Process {
 	p.Site.Actor = "sim"
 	p.Site.PollInterval = s.PollInterval
 	p.Site.Now = p.Now
-	p.Site.NewID = p.newID
+	p.Site.NewID = p.nextRunID
 
 	s.work.Go(func() {
-		err := p.recoverPanic(func() error { return work(p.ctx, p) })
+		err := p.runReportingPanic(func() error { return work(p.ctx, p) })
 		s.mu.Lock()
 		p.ended, p.err = true, err
 		s.mu.Unlock()
-		s.wakeDriver()
+		s.wakeSimulationLoop()
 	})
 	return p
 }
 
-func (p *Process) newID() string {
+func (p *Process) nextRunID() string {
 	p.s.mu.Lock()
 	defer p.s.mu.Unlock()
 	p.runs++

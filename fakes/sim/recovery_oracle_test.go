@@ -131,7 +131,7 @@ func (w *recoveryModel) bootParams() bss.Entry {
 // isBeingErased reports whether the node is wiped, or loses its files at its next boot.
 func (w *recoveryModel) isBeingErased() bool {
 	e := w.bootParams()
-	return bss.IsArmed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") || w.readNodeFile(wipedMark) != ""
+	return bss.IsDiskWipeArmed(e) || strings.Contains(e.Params, "rd.live.overlay.reset=1") || w.readNodeFile(wipedMark) != ""
 }
 
 const wipedMark = "/var/lib/lifecycle/wiped" // left by wipe.sh
@@ -164,7 +164,7 @@ type nodeView struct {
 
 func (w *recoveryModel) observeNode() nodeView {
 	_, err := w.cluster.Exec().Run(w.ctx, lifecycle.Node{Name: w.node}, lifecycle.Command{Name: "ncn.inspect", Script: "true"})
-	view := nodeView{isUp: w.machine.Up(), answers: err == nil}
+	view := nodeView{isUp: w.machine.IsUp(), answers: err == nil}
 	for i, f := range w.files {
 		for _, v := range slices.Backward(f.versions) {
 			if w.isSaved(f, v) {
@@ -210,9 +210,9 @@ func (w *recoveryModel) checkCommand(r request, before nodeView, succeeded, wasR
 
 func (w *recoveryModel) checkInService(r request) {
 	masters, storage := w.cluster.FailureTolerance()
-	if !w.machine.Up() || w.isBeingErased() || masters != 1 || storage != 1 {
+	if !w.machine.IsUp() || w.isBeingErased() || masters != 1 || storage != 1 {
 		w.recordViolation("not in service", "up: %v, about to be erased: %v, etcd tolerates %d failures, Ceph %d",
-			w.machine.Up(), w.isBeingErased(), masters, storage)
+			w.machine.IsUp(), w.isBeingErased(), masters, storage)
 	}
 	_, image, _ := strings.Cut(w.readNodeFile("/proc/cmdline"), "metal.server=")
 	image, _, _ = strings.Cut(image, " ")

@@ -55,7 +55,7 @@ func newRecoveryModel(t *testing.T, s sequence) *recoveryModel {
 			records: map[string][]lifecycle.Record{},
 		},
 	}
-	c.WatchStores(w.audit, nil)
+	c.SetStoresForChecks(w.audit, nil)
 	c.BreakBootImage(s.images[2].Path + "/" + s.images[2].Version)
 	w.oracle = newOracle(s.role)
 	w.logf("seed %d: %s, retention %+v", s.seed, s.node, s.retain)
@@ -80,13 +80,13 @@ func (w *recoveryModel) actManually(what string, destroysDisks bool, do func()) 
 	w.logf("%s", what)
 	do()
 	time.Sleep(time.Minute)
-	w.cluster.Advance()
+	w.cluster.RunDueTimers()
 	w.checkNothingDestroyed(func(v fileVersion) bool { return destroysDisks || v.onErasedNode })
 }
 
 func editFile(i int) action {
 	return func(w *recoveryModel) {
-		if !w.machine.Up() {
+		if !w.machine.IsUp() {
 			return
 		}
 		f, text := w.files[i], w.newName("text")
@@ -125,7 +125,7 @@ func (w *recoveryModel) pressPower(actions ...power.Action) {
 	for _, a := range actions {
 		require.NoError(w.t, w.cluster.Power().Do(w.ctx, power.BMC{Host: w.machine.BMC()}, a))
 		time.Sleep(10 * time.Minute)
-		w.cluster.Advance()
+		w.cluster.RunDueTimers()
 	}
 }
 
@@ -402,7 +402,7 @@ func (w *recoveryModel) sendUntilAnswered(r request) (answered request, err erro
 		case errors.Is(err, lifecycle.Precondition) && lifecycle.StateOf(err) == lifecycle.StateRefused &&
 			w.node == "ncn-m001" && r.backup == "none" && r.docs == "": // its only copy of docs-csm is lost
 			r.docs = filepath.Join(w.t.TempDir(), "docs-csm.rpm")
-			require.NoError(w.t, os.WriteFile(r.docs, fakes.RPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
+			require.NoError(w.t, os.WriteFile(r.docs, fakes.BuildEmptyRPM("docs-csm", "1.6.0", "1", "noarch"), 0o600))
 			w.counts["refusals that ask for docs-csm"]++
 		case isLocked && r.consents && !hasEndedOpen && locked.Run != "":
 			hasEndedOpen = true
@@ -535,7 +535,7 @@ func (w *recoveryModel) prepareStorage(r *request) bool {
 	}
 	switch {
 	case hasTables || r.image.Path != "boot-images":
-	case w.machine.Up():
+	case w.machine.IsUp():
 		r.image = &bss.Image{Path: "ncn-images/ceph", Version: "0.1.110"}
 	default:
 		r.destroysOSDs = true

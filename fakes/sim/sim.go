@@ -108,7 +108,7 @@ func Check(t *testing.T, cfg Config) Result {
 
 func (c Config) withDefaults() Config {
 	if c.Faults == nil {
-		c.Faults = defaultKinds()
+		c.Faults = defaultFaultKinds()
 	}
 	if c.FaultHorizon == 0 {
 		c.FaultHorizon = 200 * max(1, c.Layout.Masters+c.Layout.Workers+c.Layout.Storage+len(c.Layout.Nodes))

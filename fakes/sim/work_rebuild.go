@@ -36,7 +36,7 @@ func Plans(width int, plan func(ctx context.Context, p *Process, host string) (*
 	return func(ctx context.Context, p *Process) error {
 		return p.ForEachHost(ctx, workerNames(p.Cluster), width, func(ctx context.Context, host string) error {
 			t := &hostTask{p: p, host: host, plan: plan, planner: planner(p)}
-			return t.runToEnd(ctx)
+			return t.runOrResumeUntilDone(ctx)
 		})
 	}
 }
@@ -68,7 +68,7 @@ const (
 	maxRounds     = 4 * 24 * 60      // outlasts Config.RecoveryTimeout
 )
 
-func (t *hostTask) runToEnd(ctx context.Context) error {
+func (t *hostTask) runOrResumeUntilDone(ctx context.Context) error {
 	refusals := 0
 	var last error
 	for range maxRounds {
@@ -78,7 +78,7 @@ func (t *hostTask) runToEnd(ctx context.Context) error {
 			last = err
 		case id != "" && state == lifecycle.StateOpen:
 			last = lifecycle.Resume(ctx, id, t.planner, t.p.Options()...)
-			if lifecycle.StateOf(last) == "" && !isTemporary(last) {
+			if lifecycle.StateOf(last) == "" && !isRetryableError(last) {
 				return last // not temporary
 			}
 		case id != "" && (state == lifecycle.StateDone || ended > 1 || t.p.Rand("again "+t.host).IntN(4) > 0):
@@ -101,8 +101,8 @@ func (t *hostTask) runToEnd(ctx context.Context) error {
 	return last
 }
 
-// isTemporary reports whether to try again later.
-func isTemporary(err error) bool {
+// isRetryableError reports whether to try again later.
+func isRetryableError(err error) bool {
 	var held *lifecycle.LockedError
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Unavailable, lifecycle.Unknown, lifecycle.Timeout, lifecycle.Precondition: // Precondition: the run has ended in the meantime

@@ -20,7 +20,7 @@ func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 		p.s.mu.Unlock()
 		for {
 			r := rollout.Rollout{
-				ID: rolloutID, Policy: policy, Hosts: workerNames(p.Cluster), Unavailable: p.listOutages, Planner: ncn.Planner(p.Site, opts...),
+				ID: rolloutID, Policy: policy, Hosts: workerNames(p.Cluster), Unavailable: p.listDownNodes, Planner: ncn.Planner(p.Site, opts...),
 				Plan: func(ctx context.Context, host string) (*lifecycle.Plan, error) {
 					site := *p.Site // the plan must have the run's ID, which is part of the backup's name
 					site.NewID = func() string { return rolloutID + "-" + host }
@@ -35,7 +35,7 @@ func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 				return nil
 			case state == "" && lifecycle.KindOf(err) == lifecycle.Precondition: // the rollout has ended
 				return nil
-			case state == "" && !isTemporary(err) && !errors.Is(err, lifecycle.Conflict):
+			case state == "" && !isRetryableError(err) && !errors.Is(err, lifecycle.Conflict):
 				return err
 			}
 			if err := sleepContext(ctx, retryInterval); err != nil {
@@ -45,12 +45,12 @@ func Rollout(policy rollout.Policy, spec ncn.Spec, opts ...ncn.Option) Work {
 	}
 }
 
-// listOutages returns the nodes that do not answer.
-func (p *Process) listOutages(ctx context.Context) ([]lifecycle.Outage, error) {
+// listDownNodes returns the nodes that do not answer.
+func (p *Process) listDownNodes(ctx context.Context) ([]lifecycle.Outage, error) {
 	nodes, err := p.Site.Inventory.Nodes(ctx)
 	var list []lifecycle.Outage
 	for _, n := range nodes {
-		if m := p.Cluster.Machine(n.Name); m != nil && !m.Up() {
+		if m := p.Cluster.Machine(n.Name); m != nil && !m.IsUp() {
 			list = append(list, lifecycle.Outage{Host: n.Name, Reason: "does not answer"})
 		}
 	}

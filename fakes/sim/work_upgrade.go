@@ -19,7 +19,7 @@ func Upgrade(spec ncn.Spec, opts ...ncn.Option) Work {
 	return func(ctx context.Context, p *Process) error {
 		jobs := job.New(p.Journal, ncn.Kind(p.Site, opts...)).With(p.Options()...)
 		for retried := 0; ; {
-			err := p.submitUpgrade(ctx, jobs, spec)
+			err := p.submitAndDriveUpgrade(ctx, jobs, spec)
 			if ctx.Err() != nil || err == nil {
 				return ctx.Err()
 			}
@@ -30,7 +30,7 @@ func Upgrade(spec ncn.Spec, opts ...ncn.Option) Work {
 			case look == nil && status.State != lifecycle.StateOpen:
 				retried++
 				_ = jobs.Retry(ctx, rolloutID) // the next status shows the result
-			case errors.Is(look, lifecycle.NotFound) && !isTemporary(err):
+			case errors.Is(look, lifecycle.NotFound) && !isRetryableError(err):
 				return err
 			}
 			if err := sleepContext(ctx, retryInterval); err != nil {
@@ -40,7 +40,7 @@ func Upgrade(spec ncn.Spec, opts ...ncn.Option) Work {
 	}
 }
 
-func (p *Process) submitUpgrade(ctx context.Context, jobs *job.Service, spec ncn.Spec) error {
+func (p *Process) submitAndDriveUpgrade(ctx context.Context, jobs *job.Service, spec ncn.Spec) error {
 	looking, cancel := context.WithTimeout(ctx, planTimeout)
 	defer cancel()
 	nodes, err := p.Site.Inventory.Nodes(looking)

@@ -33,7 +33,7 @@ func Create(root *os.Root, name, tempPrefix string, perm fs.FileMode, write func
 	if _, err := root.Lstat(name); err == nil { // saves a useless write; the link decides
 		return ErrExists
 	}
-	removeAbandoned(root, tempPrefix)
+	removeStaleTempFiles(root, tempPrefix)
 	temp := tempPrefix + rand.Text()
 	if err := makeParents(root, temp, perm); err != nil {
 		return err
@@ -91,8 +91,8 @@ func SyncDir(root *os.Root, dir string) error {
 	return errors.Join(f.Sync(), f.Close())
 }
 
-// removeAbandoned ignores errors, because temporary files do no harm.
-func removeAbandoned(root *os.Root, tempPrefix string) {
+// removeStaleTempFiles ignores errors, because temporary files do no harm.
+func removeStaleTempFiles(root *os.Root, tempPrefix string) {
 	dir, prefix := path.Split(tempPrefix)
 	if info, err := root.Stat(path.Clean(dir)); err != nil || !info.IsDir() { // opening a pipe would wait
 		return

@@ -7,8 +7,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Login caches the credential of a BMC for as long as the BMC accepts it.
-type Login struct {
+// CachedCredential caches the credential of a BMC for as long as the BMC accepts it.
+type CachedCredential struct {
 	lifecycle.Credential
 
 	source    lifecycle.Credentials
@@ -22,16 +22,16 @@ type Login struct {
 type Check func(name string, c lifecycle.Credential) error
 
 // Load begins an operation by looking up the credential "bmc/<name>", unless it is cached. Errors: Invalid for an error of check, and those of the source.
-func (l *Login) Load(ctx context.Context, source lifecycle.Credentials, op string, bmc power.BMC, check Check) error {
+func (l *CachedCredential) Load(ctx context.Context, source lifecycle.Credentials, op string, bmc power.BMC, check Check) error {
 	name := "bmc/" + bmc.String()
 	if l.wasCached = l.valid && l.name == name; l.wasCached {
 		return nil
 	}
-	*l = Login{source: source, check: check, name: name}
+	*l = CachedCredential{source: source, check: check, name: name}
 	return lifecycle.Wrap(l.fetchCredential(ctx), op, bmc.String())
 }
 
-func (l *Login) fetchCredential(ctx context.Context) error {
+func (l *CachedCredential) fetchCredential(ctx context.Context) error {
 	c, err := l.source.Credential(ctx, l.name)
 	if err != nil {
 		kind := lifecycle.KindOf(err)
@@ -48,10 +48,10 @@ func (l *Login) fetchCredential(ctx context.Context) error {
 }
 
 // Invalidate keeps later operations from using a rejected credential.
-func (l *Login) Invalidate() { l.valid = false }
+func (l *CachedCredential) Invalidate() { l.valid = false }
 
-// Renew drops a rejected credential, and reports whether the source has a different one. Sending the same credential again could lock the user out. A credential that this operation has already looked up is looked up again only if the source is a cache.
-func (l *Login) Renew(ctx context.Context) bool {
+// RefetchAfterRejection drops a rejected credential, and reports whether the source has a different one. Sending the same credential again could lock the user out. A credential that this operation has already looked up is looked up again only if the source is a cache.
+func (l *CachedCredential) RefetchAfterRejection(ctx context.Context) bool {
 	refused := l.Credential
 	f, isCache := l.source.(lifecycle.Invalidator)
 	if isCache {

@@ -11,8 +11,8 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// Table has a [Peer] for each address. The zero Table is ready, and safe for concurrent use.
-type Table[S any] struct {
+// PeerTable has a [Peer] for each address. The zero Table is ready, and safe for concurrent use.
+type PeerTable[S any] struct {
 	peers  sync.Map // address -> *Peer[S]
 	closed atomic.Bool
 }
@@ -20,14 +20,14 @@ type Table[S any] struct {
 // Peer is one BMC. Only the caller that has acquired the Peer may use it.
 type Peer[S any] struct {
 	Addr  string // host:port
-	Login Login
+	Login CachedCredential
 	State S // protocol-specific
 
 	lock chan struct{}
 }
 
 // Acquire waits for earlier operations on the BMC to end. port is the default port. Errors: Invalid for a bad address or a closed table, and those of [InterruptedError].
-func (t *Table[S]) Acquire(ctx context.Context, op string, bmc power.BMC, port int) (*Peer[S], error) {
+func (t *PeerTable[S]) Acquire(ctx context.Context, op string, bmc power.BMC, port int) (*Peer[S], error) {
 	addr, err := JoinHostPort(bmc.Host, port)
 	if err != nil {
 		return nil, lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "%w", err)
@@ -53,13 +53,13 @@ func (t *Table[S]) Acquire(ctx context.Context, op string, bmc power.BMC, port i
 func (p *Peer[S]) Release() { <-p.lock }
 
 // Close refuses further operations, waits for running ones, and calls disconnect for each BMC.
-func (t *Table[S]) Close(disconnect func(*S)) {
+func (t *PeerTable[S]) Close(disconnect func(*S)) {
 	t.closed.Store(true)
 	for _, found := range t.peers.Range {
 		p := found.(*Peer[S])
 		p.lock <- struct{}{}
 		disconnect(&p.State)
-		p.Login = Login{}
+		p.Login = CachedCredential{}
 		p.Release()
 	}
 }

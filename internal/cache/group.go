@@ -1,5 +1,5 @@
 // Package cache keeps fetched values, and lets concurrent callers share one fetch. [LRU] bounds
-// memory, [Group] shares fetches by key, and [Value] keeps one secret until it expires.
+// memory, [SingleFlight] shares fetches by key, and [Value] keeps one secret until it expires.
 package cache
 
 import (
@@ -10,11 +10,11 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// Group runs one fetch at a time for each key. The zero Group is ready, and safe for concurrent use.
+// SingleFlight runs one fetch at a time for each key. The zero Group is ready, and safe for concurrent use.
 //
 // Unlike singleflight.Group, a Group keeps no memory for callers that have given up. Anybody can
 // call a boot server, and a read from a dead NFS server never ends.
-type Group[K comparable, V any] struct {
+type SingleFlight[K comparable, V any] struct {
 	Limit int // of running fetches; 0 means no limit
 
 	mu      sync.Mutex
@@ -30,7 +30,7 @@ type flight[V any] struct {
 // Do starts fetch, or joins the running fetch of key, and waits for the result or the end of ctx.
 // The fetch goes on when ctx ends, because other callers may wait. Errors: those of fetch and ctx;
 // Unavailable at the limit; Internal if fetch panics.
-func (g *Group[K, V]) Do(ctx context.Context, key K, fetch func(context.Context) (V, error)) (none V, err error) {
+func (g *SingleFlight[K, V]) Do(ctx context.Context, key K, fetch func(context.Context) (V, error)) (none V, err error) {
 	f := g.joinOrStartFetch(ctx, key, fetch)
 	if f == nil {
 		return none, lifecycle.Unavailable.Errorf("%d other files are being read or made: ask again", g.Limit)
@@ -44,7 +44,7 @@ func (g *Group[K, V]) Do(ctx context.Context, key K, fetch func(context.Context)
 }
 
 // joinOrStartFetch returns nil at the limit.
-func (g *Group[K, V]) joinOrStartFetch(ctx context.Context, key K, fetch func(context.Context) (V, error)) *flight[V] {
+func (g *SingleFlight[K, V]) joinOrStartFetch(ctx context.Context, key K, fetch func(context.Context) (V, error)) *flight[V] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if f := g.flights[key]; f != nil || g.Limit > 0 && len(g.flights) >= g.Limit {
@@ -69,7 +69,7 @@ func (g *Group[K, V]) joinOrStartFetch(ctx context.Context, key K, fetch func(co
 }
 
 // Wait waits until no fetch runs, or returns the error of ctx.
-func (g *Group[K, V]) Wait(ctx context.Context) error {
+func (g *SingleFlight[K, V]) Wait(ctx context.Context) error {
 	for {
 		var running *flight[V]
 		g.mu.Lock()

@@ -12,7 +12,7 @@ import (
 
 // singleflight.Group.DoChan fails this test: it keeps a channel for each caller until the fetch ends.
 func TestHungFetchCostsNoMemoryPerCaller(t *testing.T) {
-	var g Group[string, int]
+	var g SingleFlight[string, int]
 	hung := make(chan struct{})
 	defer close(hung)
 	gone, cancel := context.WithCancel(t.Context())
@@ -31,7 +31,7 @@ func TestHungFetchCostsNoMemoryPerCaller(t *testing.T) {
 }
 
 func TestHungFetchesAreLimited(t *testing.T) {
-	g := Group[int, int]{Limit: 2}
+	g := SingleFlight[int, int]{Limit: 2}
 	hung := make(chan struct{})
 	fetch := func(context.Context) (int, error) { <-hung; return 7, nil }
 	gone, cancel := context.WithCancel(t.Context())

@@ -81,8 +81,8 @@ func (v *Value[T]) Invalidate() {
 	v.dropped++
 }
 
-// IsIdle reports whether there is neither a valid value nor a fetch.
-func (v *Value[T]) IsIdle() bool {
+// IsEmptyAndIdle reports whether there is neither a valid value nor a fetch.
+func (v *Value[T]) IsEmptyAndIdle() bool {
 	_, _, ok := v.cachedValue()
 	return !ok && len(v.fetchLock) == 0
 }

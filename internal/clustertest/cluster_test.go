@@ -124,7 +124,7 @@ func (c *cluster) startControlPlane(t *testing.T) {
 	c.writeFile(t, "tokens", "admin,admin,1,system:masters\nncnctl,ncnctl,2\n")
 	c.writeFile(t, "admin.conf", renderKubeconfig("admin"))
 	c.writeFile(t, "kubeconfig", renderKubeconfig("ncnctl"))
-	c.kube = kubeclient.Load(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
+	c.kube = kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: c.filePath("admin.conf")})
 	bin := *images + "/bin/"
 	etcd := c.startProcess(t, bin+"etcd", "--unsafe-no-fsync")
 	api := c.startProcess(t, bin+"kube-apiserver", "--etcd-servers=http://127.0.0.1:2379", "--cert-dir=certs", "--advertise-address="+hostIP,

@@ -97,7 +97,7 @@ func newComputeUpgrade() scenario {
 			compute.CreateGroup("to-upgrade", compute.Nodes()...)
 			compute.CreateGroup("upgrading")
 			compute.CreateGroup("failed")
-			compute.CreateTemplate("cos-2.5", "to-upgrade")
+			compute.CreateBOSTemplate("cos-2.5", "to-upgrade")
 			return crus.Spec{
 				StartingLabel: "to-upgrade", UpgradingLabel: "upgrading", FailedLabel: "failed",
 				UpgradeStepSize: 1, UpgradeTemplateID: "cos-2.5", WorkloadManagerType: "slurm",
@@ -105,12 +105,12 @@ func newComputeUpgrade() scenario {
 		},
 		verify: func(t *testing.T, c *fakes.Cluster) {
 			compute := c.Compute()
-			require.Empty(t, compute.Group("failed"))
-			require.Empty(t, compute.Group("upgrading"))
+			require.Empty(t, compute.GroupMembers("failed"))
+			require.Empty(t, compute.GroupMembers("upgrading"))
 			for _, node := range compute.Nodes() {
-				state, _ := compute.State(node)
+				state, _ := compute.SlurmState(node)
 				require.Equal(t, "IDLE", state, node)
-				require.Equal(t, "cos-2.5", compute.Image(node), node)
+				require.Equal(t, "cos-2.5", compute.LastBootedImage(node), node)
 				require.Equal(t, 1, compute.BootCount(node), node)
 			}
 		},
@@ -190,7 +190,7 @@ func (j *dyingJournal) Append(ctx context.Context, lease lifecycle.Lease, r life
 // runUntilKilled returns the cluster and the journal directory that the scenario's process leaves.
 func runUntilKilled(t *testing.T, s scenario) (c *fakes.Cluster, dir string) {
 	c, dir = fakes.New(s.layout), t.TempDir()
-	c.WatchStores(journal.NewDir(dir), nil)
+	c.SetStoresForChecks(journal.NewDir(dir), nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 	defer cancel()
 	j := &dyingJournal{Journal: journal.NewDir(dir), at: s, cancel: cancel}
@@ -234,7 +234,7 @@ func testResume(t *testing.T, s scenario, archive string) {
 		}
 	}
 
-	c.WatchStores(journal.NewDir(stored), nil)
+	c.SetStoresForChecks(journal.NewDir(stored), nil)
 	ctx, cancel := context.WithTimeout(t.Context(), 24*time.Hour)
 	defer cancel()
 	jobs := newService(c, journal.NewDir(stored), "second")

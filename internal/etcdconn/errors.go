@@ -46,14 +46,14 @@ func (l Login) ClassifyError(err error) error {
 		return lifecycle.Denied.Errorf("the server's certificate is not accepted; check the credential %q and the endpoint's name: %s", l.CA, text)
 	case strings.Contains(text, "remote error: tls: "):
 		return lifecycle.Unauthenticated.Errorf("the server does not accept the credential %q: %s", l.Client, text)
-	case Code(err) == codes.Unavailable || Code(err) == codes.DeadlineExceeded || Code(err) == codes.Canceled:
+	case GRPCCode(err) == codes.Unavailable || GRPCCode(err) == codes.DeadlineExceeded || GRPCCode(err) == codes.Canceled:
 		return lifecycle.Unavailable.Errorf("%s", text)
 	}
 	return err
 }
 
-// Code returns the gRPC code of an error of the client.
-func Code(err error) codes.Code {
+// GRPCCode returns the gRPC code of an error of the client.
+func GRPCCode(err error) codes.Code {
 	if e := (rpctypes.EtcdError{}); errors.As(err, &e) {
 		return e.Code()
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// NewConfig returns a configuration without the retries of etcd's client, which would hide the
+// NewFailFastConfig returns a configuration without the retries of etcd's client, which would hide the
 // reason of a failure behind a timeout.
-func NewConfig(endpoints ...string) clientv3.Config {
+func NewFailFastConfig(endpoints ...string) clientv3.Config {
 	failFast := func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn,
 		invoke grpc.UnaryInvoker, opts ...grpc.CallOption,
 	) error {
@@ -35,15 +35,15 @@ type Login struct {
 	CA          string // Password is the certificate of the servers' CA, as PEM
 }
 
-// TLS returns the configuration for TLS, with the credentials as they are now; nil if no endpoint needs it.
-func (l Login) TLS(ctx context.Context, endpoints []string) (*tls.Config, error) {
+// LoadTLSConfig returns the configuration for TLS, with the credentials as they are now; nil if no endpoint needs it.
+func (l Login) LoadTLSConfig(ctx context.Context, endpoints []string) (*tls.Config, error) {
 	if len(endpoints) == 0 {
 		return nil, lifecycle.Invalid.Errorf("there is no endpoint: set Endpoints, such as https://ncn-m001.nmn:2379")
 	}
 	secure := 0
 	for _, endpoint := range endpoints {
 		switch {
-		case IsSecure(endpoint):
+		case IsHTTPS(endpoint):
 			secure++
 		case !strings.HasPrefix(endpoint, "http://"):
 			return nil, lifecycle.Invalid.Errorf("the endpoint %q is not a URL: want one such as https://ncn-m001.nmn:2379", endpoint)
@@ -74,5 +74,5 @@ func (l Login) TLS(ctx context.Context, endpoints []string) (*tls.Config, error)
 	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}, MinVersion: tls.VersionTLS12}, nil
 }
 
-// IsSecure reports whether an endpoint needs TLS.
-func IsSecure(endpoint string) bool { return strings.HasPrefix(endpoint, "https://") }
+// IsHTTPS reports whether an endpoint needs TLS.
+func IsHTTPS(endpoint string) bool { return strings.HasPrefix(endpoint, "https://") }

@@ -66,8 +66,8 @@ func (o *Observers[T]) Notify(v T) {
 	}
 }
 
-// Err returns the first panic of an observer; nil when there was none.
-func (o *Observers[T]) Err() error {
+// FirstPanic returns the first panic of an observer; nil when there was none.
+func (o *Observers[T]) FirstPanic() error {
 	if err := o.first.Load(); err != nil {
 		return *err
 	}

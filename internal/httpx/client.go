@@ -35,7 +35,7 @@ func New(cfg Config) *Client {
 	c := &Client{cfg: cfg}
 	c.cfg.MaxBytes = cmp.Or(cfg.MaxBytes, 8<<20)
 	c.base, c.err = parseBaseURL(cfg)
-	c.http = restrictClient(cfg.HTTP, cfg.Timeout)
+	c.http = withTimeoutAndRedirectPolicy(cfg.HTTP, cfg.Timeout)
 	return c
 }
 

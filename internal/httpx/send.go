@@ -31,8 +31,8 @@ const (
 
 var errTooLarge = errors.New("the answer exceeds the size limit")
 
-// restrictClient returns a copy of hc that has a timeout, and follows redirects only for reads on the same host and scheme. Most redirects would turn a write into a read that looks like a success.
-func restrictClient(hc *http.Client, timeout time.Duration) *http.Client {
+// withTimeoutAndRedirectPolicy returns a copy of hc that has a timeout, and follows redirects only for reads on the same host and scheme. Most redirects would turn a write into a read that looks like a success.
+func withTimeoutAndRedirectPolicy(hc *http.Client, timeout time.Duration) *http.Client {
 	if hc == nil {
 		hc = &http.Client{}
 	}
@@ -135,7 +135,7 @@ func (c *Client) transportError(ctx context.Context, r Request, seen *attemptTra
 		err = ue.Err
 	}
 	switch {
-	case !r.isSafeToRepeat() && !seen.isUnsent(err):
+	case !r.isSafeToRepeat() && !seen.wasNothingSent(err):
 		return lifecycle.Unknown.Errorf("%s was sent and its answer lost (%w): check whether it took effect before sending it again", c.describeRequest(r), err)
 	case ctx.Err() != nil:
 		return lifecycle.KindOf(ctx.Err()).Errorf("stopped while waiting for the answer to %s: %w", c.describeRequest(r), err)
@@ -163,8 +163,8 @@ func (a *attemptTracker) reset() {
 	a.got.Store(false)
 }
 
-// isUnsent reports whether nothing was sent for certain: a connection was requested but not obtained. With a transport that calls no trace hooks, only a dial error counts.
-func (a *attemptTracker) isUnsent(err error) bool {
+// wasNothingSent reports whether nothing was sent for certain: a connection was requested but not obtained. With a transport that calls no trace hooks, only a dial error counts.
+func (a *attemptTracker) wasNothingSent(err error) bool {
 	if a.asked.Load() {
 		return !a.got.Load()
 	}
@@ -178,7 +178,7 @@ func (a *attemptTracker) retryPolicy(safe bool) retryablehttp.CheckRetry {
 		switch {
 		case errors.Is(err, errTooLarge):
 			return false, nil
-		case safe || (err != nil && a.isUnsent(err)):
+		case safe || (err != nil && a.wasNothingSent(err)):
 			return retryablehttp.DefaultRetryPolicy(ctx, resp, err)
 		case ctx.Err() != nil:
 			return false, nil //nolint:nilerr // the answer, if there is one, still counts

@@ -59,7 +59,7 @@ func (c *Client) statusError(r Request, resp Response, token lifecycle.Secret) e
 	if pw, ok := c.base.User.Password(); ok {
 		secrets = append(secrets, lifecycle.NewSecret(pw))
 	}
-	se.Detail = sanitizeText(se.Detail, secrets)
+	se.Detail = redactAndShorten(se.Detail, secrets)
 	kind := KindOfStatus(resp.Status)
 	if !r.isSafeToRepeat() && isGatewayStatus(resp.Status) && !se.Problem {
 		kind = lifecycle.Unknown // a gateway answered, so the service may have executed the request
@@ -117,10 +117,10 @@ func parseErrorDetail(resp Response) (detail string, problem bool) {
 	return "", false
 }
 
-// sanitizeText turns s into one short printable line. Secrets are redacted first, so that truncation leaves no part of one.
-func sanitizeText(s string, secrets []lifecycle.Secret) string {
+// redactAndShorten turns s into one short printable line. Secrets are redacted first, so that truncation leaves no part of one.
+func redactAndShorten(s string, secrets []lifecycle.Secret) string {
 	for _, secret := range secrets {
 		s = secret.Redact(s)
 	}
-	return printable.Line(s, 300)
+	return printable.SanitizeLine(s, 300)
 }

@@ -153,7 +153,7 @@ func (s *apiServer) createBaseObjects(t *testing.T) {
 	require.NoError(t, err)
 
 	var role rbacv1.ClusterRole
-	require.NoError(t, yaml.Unmarshal([]byte(kubeclient.ClusterRole()), &role))
+	require.NoError(t, yaml.Unmarshal([]byte(kubeclient.ClusterRoleYAML()), &role))
 	_, err = s.admin.RbacV1().ClusterRoles().Create(ctx, &role, metav1.CreateOptions{})
 	require.NoError(t, err)
 	_, err = s.admin.RbacV1().ClusterRoleBindings().Create(ctx, &rbacv1.ClusterRoleBinding{

@@ -162,7 +162,7 @@ func startControllers(t *testing.T, member, server string, workers int) *control
 	c.lab, err = lab.Start(t.Context(), lab.Config{Dir: c.dir, Masters: 1, Workers: workers, Speed: 1000})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, c.lab.Close()) })
-	c.lab.Cluster().WatchStores(c.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(c.dir, "backups")}))
+	c.lab.Cluster().SetStoresForChecks(c.journal, dirstore.New(dirstore.Config{Dir: filepath.Join(c.dir, "backups")}))
 	c.lab.Cluster().OnCall(nil, c.afterCall)
 
 	credentials := c.readFile("credentials.json")

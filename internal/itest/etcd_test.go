@@ -215,7 +215,7 @@ func testRebuildUnderWrites(t *testing.T, e *etcdNodes) {
 	urls := []string{e.nodes[0].http, e.nodes[1].http, e.nodes[2].http}
 	writer := startProcess(t, filepath.Join(t.TempDir(), "acknowledged"), e.binary, append([]string{"write"}, urls...)...)
 	for _, m := range members {
-		joined, err := etcd.Prepare(t.Context(), e.cluster, m.Name, m.Peer, func(context.Context) error { return e.Erase(m.Name) })
+		joined, err := etcd.PrepareMemberRejoin(t.Context(), e.cluster, m.Name, m.Peer, func(context.Context) error { return e.Erase(m.Name) })
 		require.NoError(t, err)
 		require.NotEqual(t, m.ID, joined.ID)
 		require.NoError(t, e.Start(m.Name))
@@ -244,14 +244,14 @@ func testOtherVotersFail(t *testing.T, e *etcdNodes) {
 	m, other := members[0], members[1]
 
 	require.NoError(t, e.Pause(other.Name))
-	err := etcd.Leave(t.Context(), e.cluster, m, etcd.WithTimeout(15*time.Second))
+	err := etcd.RemoveMemberSafely(t.Context(), e.cluster, m, etcd.WithTimeout(15*time.Second))
 	if !errors.Is(err, lifecycle.Unavailable) { // on a busy machine the others may be without a leader for a while
 		require.ErrorIs(t, err, lifecycle.Precondition)
 		require.ErrorContains(t, err, other.Name)
 	}
 	require.Error(t, err)
 	require.NoError(t, e.Resume(other.Name))
-	require.NoError(t, etcd.Leave(t.Context(), e.cluster, m))
+	require.NoError(t, etcd.RemoveMemberSafely(t.Context(), e.cluster, m))
 	require.NoError(t, e.Erase(m.Name))
 
 	require.NoError(t, e.Stop(other.Name)) // one of two: the quorum is lost
@@ -259,11 +259,11 @@ func testOtherVotersFail(t *testing.T, e *etcdNodes) {
 		Endpoints: e.journalConfig().Endpoints, Timeout: time.Second,
 		Credentials: secrets{etcdv3.ClientCredential: e.client, etcdv3.CACredential: e.ca},
 	})
-	_, err = etcd.Join(t.Context(), impatient, m.Peer, m.ID, etcd.WithTimeout(7*time.Second))
+	_, err = etcd.AddMemberIfAbsent(t.Context(), impatient, m.Peer, m.ID, etcd.WithTimeout(7*time.Second))
 	require.ErrorIs(t, err, lifecycle.Unavailable)
 	require.ErrorContains(t, err, e.findMember(other.Name).https)
 	require.NoError(t, e.Start(other.Name))
-	_, err = etcd.Join(t.Context(), e.cluster, m.Peer, m.ID)
+	_, err = etcd.AddMemberIfAbsent(t.Context(), e.cluster, m.Peer, m.ID)
 	require.NoError(t, err)
 	require.NoError(t, e.Start(m.Name))
 	e.waitHealthy()

@@ -443,7 +443,7 @@ func testFullQuota(t *testing.T, e *etcdNodes) {
 	heads, err := j.Find(ctx, lifecycle.Query{})
 	require.NoError(t, err)
 	require.Len(t, heads, 1)
-	size, quota, err := j.Usage(ctx)
+	size, quota, err := j.SizeAndQuota(ctx)
 	require.ErrorAs(t, err, new(*lifecycle.JournalOutageError))
 	require.EqualValues(t, 2_000_000, quota)
 	require.Greater(t, size, quota/2)

@@ -240,13 +240,13 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 			require.Contains(t, got, "Options apply to all future boots")
 			require.Contains(t, got, "BIOS EFI boot")
 			require.Contains(t, got, "Force PXE")
-			kept, err := f.machine.Boot(testContext(t), power.BMC{})
+			kept, err := f.machine.BootOverride(testContext(t), power.BMC{})
 			require.NoError(t, err)
 			require.Equal(t, power.Boot{Device: power.PXE, EFI: true, Persistent: true}, kept)
 
-			require.Empty(t, cmp.Diff([]power.Action{power.ActionOn, power.ActionCycle, power.ActionReset, power.ActionSoftOff, power.ActionOff}, f.machine.Actions()))
+			require.Empty(t, cmp.Diff([]power.Action{power.ActionOn, power.ActionCycle, power.ActionReset, power.ActionSoftOff, power.ActionOff}, f.machine.RecordedActions()))
 			require.Equal(t, map[int]bool{suite: true}, f.usedCipherSuites())
-			require.Zero(t, f.srv.Sessions(), "every session was closed")
+			require.Zero(t, f.srv.SessionCount(), "every session was closed")
 
 			out, err := exec.CommandContext(testContext(t), tool, append(common, "power", "cycle")...).CombinedOutput()
 			require.Error(t, err, "a cycle of a machine that is off")
@@ -258,7 +258,7 @@ func TestIPMIToolOnOurBMC(t *testing.T) {
 		"power", "off").CombinedOutput()
 	require.Error(t, err)
 	require.Contains(t, string(out), "Unable to establish IPMI v2 / RMCP+ session")
-	require.Empty(t, f.machine.Actions())
+	require.Empty(t, f.machine.RecordedActions())
 }
 
 // ipmitool reads the boot override that our client has written.
@@ -294,7 +294,7 @@ func TestFreeIPMIOnOurBMC(t *testing.T) {
 			require.Equal(t, f.host+": ok", ipmipower("--off"))
 			require.Equal(t, f.host+": off", ipmipower("--stat"))
 			require.Equal(t, f.host+": ok", ipmipower("--on", "--wait-until-on"))
-			require.Empty(t, cmp.Diff([]power.Action{power.ActionOff, power.ActionOn}, f.machine.Actions()))
+			require.Empty(t, cmp.Diff([]power.Action{power.ActionOff, power.ActionOn}, f.machine.RecordedActions()))
 			require.Equal(t, map[int]bool{suite: true}, f.usedCipherSuites())
 		})
 	}

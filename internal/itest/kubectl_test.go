@@ -402,7 +402,7 @@ func TestClassifiesPodsLikeKubectl(t *testing.T) {
 		for _, p := range list.Pods() {
 			theirs[p.Namespace+"/"+p.Name] = kube.BehaviorEvict
 		}
-		forecast, err := kube.Predict(t.Context(), kubeclient.New(clients), node, kube.WithPolicy(kube.Policy{EmptyDir: emptyDir}))
+		forecast, err := kube.PredictDrain(t.Context(), kubeclient.New(clients), node, kube.WithPolicy(kube.Policy{EmptyDir: emptyDir}))
 		require.NoError(t, err)
 		for _, f := range forecast.Pods {
 			name := f.Pod.String()

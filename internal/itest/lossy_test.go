@@ -240,7 +240,7 @@ func TestRepeatedCommand(t *testing.T) {
 		},
 		"go-ipmi's server": func() (string, func() int) {
 			f := startFakeBMC(t, power.On)
-			return f.srv.Addr(), func() int { return len(f.machine.Actions()) }
+			return f.srv.Addr(), func() int { return len(f.machine.RecordedActions()) }
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -331,10 +331,10 @@ func TestBadNetworkFromIPMITool(t *testing.T) {
 			if i%2 == 1 {
 				action, word = power.ActionReset, "reset"
 			}
-			before := len(f.machine.Actions())
+			before := len(f.machine.RecordedActions())
 			_, err = ipmitool(word)
 			time.Sleep(lateness + 50*time.Millisecond)
-			done := f.machine.Actions()[before:]
+			done := f.machine.RecordedActions()[before:]
 			if err == nil {
 				succeeded++
 				require.Equal(t, []power.Action{action}, done)
@@ -345,7 +345,7 @@ func TestBadNetworkFromIPMITool(t *testing.T) {
 		}
 		t.Logf("%d commands succeeded, %d failed", succeeded, failed)
 		began := time.Now()
-		require.Eventually(t, func() bool { return f.srv.Sessions() == 0 }, patience, time.Second, "sessions stay behind")
+		require.Eventually(t, func() bool { return f.srv.SessionCount() == 0 }, patience, time.Second, "sessions stay behind")
 		t.Logf("no session after %.0f s", time.Since(began).Seconds())
 	})
 }

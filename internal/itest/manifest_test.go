@@ -23,7 +23,7 @@ import (
 func (s *apiServer) applyServerManifest(t *testing.T) {
 	text, err := os.ReadFile("../../examples/server/deploy/kubernetes.yaml")
 	require.NoError(t, err)
-	_, postgresRole, _ := strings.Cut(kubeclient.ClusterRole(), "\n---\n") // populate has made the first role
+	_, postgresRole, _ := strings.Cut(kubeclient.ClusterRoleYAML(), "\n---\n") // populate has made the first role
 	documents := []string{`{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "services"}}`, postgresRole}
 	for _, document := range append(documents, strings.Split(string(text), "\n---\n")...) {
 		body, err := yaml.ToJSON([]byte(document))

@@ -122,7 +122,7 @@ func TestRGW(t *testing.T) {
 
 	t.Run("a policy for one user", func(t *testing.T) {
 		setPolicy(t, oneUser)
-		require.NoError(t, backup.CheckStore(testContext(t), store(t)))
+		require.NoError(t, backup.CheckStoreRoundTrip(testContext(t), store(t)))
 		// Not backuptest.Run: this release lets two simultaneous uploads of one key both succeed.
 		s, content := store(t), strings.Repeat(rand.Text(), 400_000) // two parts
 		require.NoError(t, s.Put(testContext(t), "large/a", strings.NewReader(content)))

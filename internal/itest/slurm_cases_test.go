@@ -208,10 +208,10 @@ type pausableWLM struct {
 	mu sync.Mutex
 }
 
-func (w *pausableWLM) Nodes(ctx context.Context, nodes []string) ([]crus.Node, error) {
+func (w *pausableWLM) NodeStates(ctx context.Context, nodes []string) ([]crus.Node, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.WLM.Nodes(ctx, nodes)
+	return w.WLM.NodeStates(ctx, nodes)
 }
 
 // The drain of `scontrol reboot ASAP` ends by itself when the node registers.
@@ -252,7 +252,7 @@ func TestRetryOfFailedNode(t *testing.T) {
 
 func TestUnknownNodeInList(t *testing.T) {
 	c := startCase(t)
-	nodes, err := c.session.WLM.Nodes(t.Context(), []string{nodeA, "gone7", nodeB})
+	nodes, err := c.session.WLM.NodeStates(t.Context(), []string{nodeA, "gone7", nodeB})
 	require.NoError(t, err)
 	require.Empty(t, nodes[1].State)
 	require.NotEmpty(t, nodes[2].State)
@@ -274,7 +274,7 @@ func TestMungeRestart(t *testing.T) {
 // A checker like NHC keeps a reason that it did not write, so only its exit status tells.
 func TestHealthCheckFailsOnNewImage(t *testing.T) {
 	c := startCase(t)
-	c.session.Health = direct.Shell{Runner: c}.Health(`test "$NODE" != ` + nodeA)
+	c.session.Health = direct.Shell{Runner: c}.HealthCheckFunc(`test "$NODE" != ` + nodeA)
 	c.runUpgrade(nodeA)
 	require.Contains(t, c.showNode(nodeA), "+FAIL")
 }

@@ -236,8 +236,8 @@ func (l *slurmLab) serveRebootProgram(names []string) {
 	}
 }
 
-// Check implements crus.Boot.
-func (l *slurmLab) Check(context.Context, string, []string) error { return nil }
+// CheckCanBoot implements crus.Boot.
+func (l *slurmLab) CheckCanBoot(context.Context, string, []string) error { return nil }
 
 // changeStatus reports whether the status was from.
 func (l *slurmLab) changeStatus(key string, from, to crus.BootState) bool {

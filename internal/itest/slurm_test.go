@@ -94,19 +94,19 @@ func TestUpgradeUnderSlurm(t *testing.T) {
 	const ofSlurm = "Duplicate jobid" // Slurm drains a node itself when a job begins there that the killed slurmctld has forgotten
 	failure, ok := errors.AsType[*crus.NodesError](err)
 	require.True(t, ok, "%v", err)
-	require.Contains(t, c.Group("failed"), broken)
-	require.Len(t, c.Group("failed"), len(failure.Failed))
+	require.Contains(t, c.GroupMembers("failed"), broken)
+	require.Len(t, c.GroupMembers("failed"), len(failure.Failed))
 	for _, h := range failure.Failed {
 		require.True(t, h.Name == broken || strings.Contains(h.Message, ofSlurm), "%s: %s", h.Name, h.Message)
 	}
-	require.Empty(t, c.Group("upgrading"))
+	require.Empty(t, c.GroupMembers("upgrading"))
 	require.Equal(t, len(xnames), l.boots)
 	finished, err := os.ReadFile(l.filePath("done"))
 	require.NoError(t, err)
 	require.Greater(t, len(finished), 20, "jobs ran all the time")
 	var nodes []crus.Node
 	require.Eventually(t, func() bool {
-		nodes, err = wlm.Nodes(t.Context(), slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return x == broken }))
+		nodes, err = wlm.NodeStates(t.Context(), slices.DeleteFunc(slices.Clone(xnames), func(x string) bool { return x == broken }))
 		return err == nil && !slices.ContainsFunc(nodes, func(n crus.Node) bool { return !n.AcceptsJobs() && n.Reason != ofSlurm })
 	}, patience, time.Second, "%+v", &nodes)
 	t.Logf("%d jobs ended meanwhile; %v", len(finished), time.Since(began))
@@ -121,10 +121,13 @@ func TestDrainTakesOneCall(t *testing.T) {
 	for i := range 10_000 {
 		all = append(all, fmt.Sprintf("nid%06d", i+1))
 	}
-	waitUntil(t, "slurmctld", func() bool { nodes, err := wlm.Nodes(t.Context(), all); return err == nil && len(nodes) == len(all) })
+	waitUntil(t, "slurmctld", func() bool {
+		nodes, err := wlm.NodeStates(t.Context(), all)
+		return err == nil && len(nodes) == len(all)
+	})
 	some := all[3000:3500]
 	drained := func() (n int) {
-		nodes, err := wlm.Nodes(t.Context(), all)
+		nodes, err := wlm.NodeStates(t.Context(), all)
 		require.NoError(t, err)
 		for _, node := range nodes {
 			if node.Drained {

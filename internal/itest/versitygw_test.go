@@ -219,7 +219,7 @@ func TestS3WrongCredentials(t *testing.T) {
 		requireKind(t, lifecycle.Unauthenticated, err)
 		requireKind(t, lifecycle.Unauthenticated, s.Put(testContext(t), "k", strings.NewReader("x")))
 		requireKind(t, lifecycle.Unauthenticated, s.Delete(testContext(t), "k"))
-		_, err = s.Sweep(testContext(t), time.Hour)
+		_, err = s.SweepStaleUploads(testContext(t), time.Hour)
 		requireKind(t, lifecycle.Unauthenticated, err)
 	}
 	cfg := g.storeConfig(t)
@@ -335,9 +335,9 @@ func TestS3KilledUpload(t *testing.T) {
 	cfg := g.storeConfig(t)
 	cfg.Prefix = "elsewhere"
 	for swept, sweep := range map[int]func() (int, error){
-		0: func() (int, error) { return s.Sweep(ctx, time.Hour) },
+		0: func() (int, error) { return s.SweepStaleUploads(ctx, time.Hour) },
 		-1: func() (int, error) {
-			n, err := s3store.New(cfg).Sweep(ctx, time.Nanosecond)
+			n, err := s3store.New(cfg).SweepStaleUploads(ctx, time.Nanosecond)
 			return n - 1, err
 		},
 	} {
@@ -347,7 +347,7 @@ func TestS3KilledUpload(t *testing.T) {
 		require.NotEmpty(t, g.listFiles(t))
 	}
 	waitUntil(t, "the upload is older than a second", func() bool {
-		n, err := s.Sweep(ctx, time.Second)
+		n, err := s.SweepStaleUploads(ctx, time.Second)
 		require.NoError(t, err)
 		return n == 1
 	})
@@ -377,7 +377,7 @@ func TestS3StreamOf1GiB(t *testing.T) {
 func TestS3CheckStore(t *testing.T) {
 	for _, secure := range []bool{false, true} {
 		g := startGatewayWith(t, secure)
-		require.NoError(t, backup.CheckStore(testContext(t), g.newStore(t)))
+		require.NoError(t, backup.CheckStoreRoundTrip(testContext(t), g.newStore(t)))
 		require.Empty(t, g.listFiles(t), "it leaves nothing behind")
 	}
 }
@@ -449,7 +449,7 @@ func TestS3PublicBucket(t *testing.T) {
 		err := s.Put(testContext(t), "secrets", strings.NewReader("x"))
 		requireKind(t, lifecycle.Precondition, err)
 		require.ErrorContains(t, err, public.why)
-		requireKind(t, lifecycle.Precondition, backup.CheckStore(testContext(t), s))
+		requireKind(t, lifecycle.Precondition, backup.CheckStoreRoundTrip(testContext(t), s))
 		require.Empty(t, g.listFiles(t))
 		public.undo()
 		require.NoError(t, s.Put(testContext(t), "secrets", strings.NewReader("x")))

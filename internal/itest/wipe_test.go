@@ -34,7 +34,7 @@ func (n *node) isArmed(t *testing.T) bool {
 	require.NoError(t, err)
 	e, err := n.world.BSS().Get(testContext(t), it.XName)
 	require.NoError(t, err)
-	return bss.IsArmed(e)
+	return bss.IsDiskWipeArmed(e)
 }
 
 // The node has a disk with a partition table, a file system, a physical volume and an array's member in its partitions; one

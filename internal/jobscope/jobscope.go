@@ -16,9 +16,9 @@ func New(ctx context.Context) context.Context {
 	return context.WithValue(ctx, scopeKey{}, new(sync.Map))
 }
 
-// Value returns the scope's only value of type T, which is zero at first. Outside a scope, each call
+// SharedValue returns the scope's only value of type T, which is zero at first. Outside a scope, each call
 // returns a new value. T must be safe for concurrent use.
-func Value[T any](ctx context.Context) *T {
+func SharedValue[T any](ctx context.Context) *T {
 	scope, ok := ctx.Value(scopeKey{}).(*sync.Map)
 	if !ok {
 		return new(T)

@@ -55,7 +55,7 @@ var knownBugs = []knownBug{
 	{"wipe-without-identity", "docs-csm wipes over ssh with StrictHostKeyChecking=no; GitLab 2017: the wrong host", "I2", func(t *testing.T, w *fakes.Cluster) {
 		w.Misroute(node, "ncn-w002")
 		keeper := w.Exec().(lifecycle.HostKeyKeeper)
-		require.NoError(t, keeper.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{w.Machine("ncn-w002").AuthorizedKey()}))
+		require.NoError(t, keeper.KeepHostKeys(t.Context(), lifecycle.Node{Name: node}, []string{w.Machine("ncn-w002").PublicHostKey()}))
 		runPlainRebuild(t, w)
 	}},
 	{"check-inside-loop", "ironic-python-agent checks a disk when its turn comes: disk 1 is erased before disk 2 is looked at", "I3", func(t *testing.T, w *fakes.Cluster) {
@@ -97,7 +97,7 @@ var knownBugs = []knownBug{
 		require.NoError(t, err)
 		onIntent(w, "power-off", func() {
 			w.Journal().OnAppend(nil)
-			first.Expire()
+			first.ExpireLeases()
 			_ = lifecycle.Resume(t.Context(), p.ID, ncn.Planner(site), lifecycle.WithJournal(second))
 		})
 		_ = lifecycle.Run(t.Context(), p, lifecycle.WithJournal(first))
@@ -116,7 +116,7 @@ var knownBugs = []knownBug{
 	{"old-boot-accepted", "baremetal-operator#1182: the old operating system rejoined the cluster", "I12", func(t *testing.T, w *fakes.Cluster) {
 		w.OnCall(nil, func(c fakes.Call) error {
 			if c.Op == fakes.PowerSet && c.Detail == "off" {
-				return bss.Disarm(t.Context(), w.BSS(), w.Machine(node).XName()) // somebody means well
+				return bss.DisarmDiskWipe(t.Context(), w.BSS(), w.Machine(node).XName()) // somebody means well
 			}
 			return nil
 		})

@@ -8,10 +8,10 @@ import (
 
 const ellipsis = "…"
 
-// Line returns text as one line of valid UTF-8. Each run of spaces and unprintable characters
+// SanitizeLine returns text as one line of valid UTF-8. Each run of spaces and unprintable characters
 // becomes one space. A line of more than limit bytes is cut to limit, including a final "…".
 // Redact secrets first, so that no half of one is left.
-func Line(text string, limit int) string {
+func SanitizeLine(text string, limit int) string {
 	var line []byte
 	for word := range strings.FieldsFuncSeq(text, isSeparator) {
 		if len(line) > 0 {

@@ -18,6 +18,6 @@ func TestLine(t *testing.T) {
 		"éééééé":                "ééé…",
 		"a                   b": "a b",
 	} {
-		require.Equal(t, want, printable.Line(text, 10), "%q", text)
+		require.Equal(t, want, printable.SanitizeLine(text, 10), "%q", text)
 	}
 }

@@ -46,7 +46,7 @@ func ReadHeader(r io.Reader, limit int64) (Header, error) {
 	if _, err := io.ReadFull(r, lead); err != nil || !bytes.HasPrefix(lead, leadMagic) {
 		return Header{}, errNoPackage
 	}
-	signature, err := readHeader(r, limit)
+	signature, err := readHeaderSection(r, limit)
 	if err != nil {
 		return Header{}, err
 	}
@@ -61,25 +61,25 @@ func readVerifiedHeader(r io.Reader, limit int64, signature Header) (Header, err
 	var sum hash.Hash
 	var tag uint32
 	switch {
-	case signature.Has(sigSHA256):
+	case signature.HasTag(sigSHA256):
 		sum, tag = sha256.New(), sigSHA256
-	case signature.Has(sigSHA1):
+	case signature.HasTag(sigSHA1):
 		sum, tag = sha1.New(), sigSHA1
 	default:
-		return readHeader(r, limit)
+		return readHeaderSection(r, limit)
 	}
 	want, err := signature.Strings(tag, 1)
 	if err != nil {
 		return Header{}, err
 	}
-	h, err := readHeader(io.TeeReader(r, sum), limit)
+	h, err := readHeaderSection(io.TeeReader(r, sum), limit)
 	if err == nil && !strings.EqualFold(hex.EncodeToString(sum.Sum(nil)), want[0]) {
 		err = errors.New("its header is damaged: it differs from its digest")
 	}
 	return h, err
 }
 
-func readHeader(r io.Reader, limit int64) (Header, error) {
+func readHeaderSection(r io.Reader, limit int64) (Header, error) {
 	var intro [16]byte
 	if _, err := io.ReadFull(r, intro[:]); err != nil || !bytes.HasPrefix(intro[:], headerMagic) {
 		return Header{}, errNoPackage
@@ -109,14 +109,14 @@ func readHeader(r io.Reader, limit int64) (Header, error) {
 	return h, nil
 }
 
-// Has reports whether the header has a tag.
-func (h Header) Has(tag uint32) bool {
+// HasTag reports whether the header has a tag.
+func (h Header) HasTag(tag uint32) bool {
 	_, ok := h.index[tag]
 	return ok
 }
 
-// Count returns the number of values that a tag declares. Check the count before reading the values, which allocates memory.
-func (h Header) Count(tag uint32) int { return int(h.index[tag].Count) }
+// ValueCount returns the number of values that a tag declares. Check the count before reading the values, which allocates memory.
+func (h Header) ValueCount(tag uint32) int { return int(h.index[tag].Count) }
 
 // tagData returns the index entry of a tag, and the store from the tag's offset on.
 func (h Header) tagData(tag uint32) (indexEntry, []byte, error) {

@@ -17,7 +17,7 @@ import (
 )
 
 func TestRead(t *testing.T) {
-	got, err := rpmfile.Read(bytes.NewReader(fakes.RPM("docs-csm", "1.5.12~rc1", "1+g12", "noarch")))
+	got, err := rpmfile.Read(bytes.NewReader(fakes.BuildEmptyRPM("docs-csm", "1.5.12~rc1", "1+g12", "noarch")))
 	require.NoError(t, err)
 	require.Empty(t, cmp.Diff(rpmfile.Package{Name: "docs-csm", Version: "1.5.12~rc1", Release: "1+g12", Arch: "noarch"}, got))
 	require.Equal(t, "docs-csm-1.5.12~rc1-1+g12.noarch", got.NEVRA())
@@ -36,7 +36,7 @@ func packageWithEpoch() []byte {
 	main := header("docs\x001\x002\x00noarch\x00\x00\x00\x00\x07", [4]uint32{1000, 6, 0, 1}, [4]uint32{1001, 6, 5, 1}, [4]uint32{1002, 6, 7, 1},
 		[4]uint32{1022, 6, 9, 1}, [4]uint32{1003, 4, 16, 1})
 	signature := header(fmt.Sprintf("%x\x00", sha1.Sum(main)), [4]uint32{269, 6, 0, 1})
-	return slices.Concat(fakes.RPM("a", "1", "1", "noarch")[:96], signature, make([]byte, 7), main) // 41 bytes, to a multiple of 8
+	return slices.Concat(fakes.BuildEmptyRPM("a", "1", "1", "noarch")[:96], signature, make([]byte, 7), main) // 41 bytes, to a multiple of 8
 }
 
 func TestReadEpoch(t *testing.T) {
@@ -48,7 +48,7 @@ func TestReadEpoch(t *testing.T) {
 }
 
 func TestReadRefuses(t *testing.T) {
-	good := fakes.RPM("docs-csm", "1.5.12", "1", "noarch")
+	good := fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch")
 	huge := bytes.Clone(good)
 	binary.BigEndian.PutUint32(huge[96+12:], 1<<31) // the signature header's size
 	many := bytes.Clone(good)
@@ -60,8 +60,8 @@ func TestReadRefuses(t *testing.T) {
 	for name, data := range map[string][]byte{
 		"nothing": nil, "text": []byte(strings.Repeat("no rpm ", 100)), "a lead": good[:96], "half": good[:150],
 		"a huge header": huge, "many entries": many, "a header that ends early": liar, "a name outside": far,
-		"no name": fakes.RPM("", "1", "1", "noarch"), "an option": fakes.RPM("-e", "1", "1", "noarch"), "a path": fakes.RPM("../a", "1", "1", "noarch"),
-		"two lines": fakes.RPM("a", "1\n2", "1", "noarch"), "a blank": fakes.RPM("a", "1", "1 2", "noarch"), "no architecture": fakes.RPM("a", "1", "1", ""),
+		"no name": fakes.BuildEmptyRPM("", "1", "1", "noarch"), "an option": fakes.BuildEmptyRPM("-e", "1", "1", "noarch"), "a path": fakes.BuildEmptyRPM("../a", "1", "1", "noarch"),
+		"two lines": fakes.BuildEmptyRPM("a", "1\n2", "1", "noarch"), "a blank": fakes.BuildEmptyRPM("a", "1", "1 2", "noarch"), "no architecture": fakes.BuildEmptyRPM("a", "1", "1", ""),
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := rpmfile.Read(bytes.NewReader(data))
@@ -72,7 +72,7 @@ func TestReadRefuses(t *testing.T) {
 
 // FuzzRead: whatever is read, it does not take more memory than the file has, and what it says is safe as an argument.
 func FuzzRead(f *testing.F) {
-	f.Add(fakes.RPM("docs-csm", "1.5.12", "1", "noarch"))
+	f.Add(fakes.BuildEmptyRPM("docs-csm", "1.5.12", "1", "noarch"))
 	f.Add(packageWithEpoch())
 	f.Fuzz(func(t *testing.T, data []byte) {
 		p, err := rpmfile.Read(bytes.NewReader(data))

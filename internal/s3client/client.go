@@ -67,7 +67,7 @@ func CheckURL(field, text string, plainHTTP bool) error {
 	return nil
 }
 
-// Client is an S3 client, safe for concurrent use. Send each request through [Call].
+// Client is an S3 client, safe for concurrent use. Send each request through [CallWithKeyRefresh].
 type Client struct {
 	*s3.Client
 	// FetchKeys returns the keys that sign requests; refused is true after the store has refused the
@@ -87,7 +87,7 @@ func New(cfg Config) *Client {
 	c := &Client{MaxBackoff: cfg.MaxBackoff, source: cfg.Credentials, keys: cache.NewValue[aws.Credentials]()}
 	c.FetchKeys = c.fetchStaticKeys
 	o := s3.Options{
-		AppID: userAgent, Region: cmp.Or(cfg.Region, "us-east-1"), HTTPClient: withWatchdog(cfg),
+		AppID: userAgent, Region: cmp.Or(cfg.Region, "us-east-1"), HTTPClient: newIdleTimeoutClient(cfg),
 		Retryer: c.newRetryer(cfg.Attempts), UsePathStyle: cfg.PathStyle, DisableMultiRegionAccessPoints: true,
 		Credentials: aws.CredentialsProviderFunc(func(ctx context.Context) (aws.Credentials, error) {
 			keys, _ := ctx.Value(signingKeys{}).(aws.Credentials)
@@ -119,14 +119,14 @@ func (c *Client) newRetryer(attempts int) aws.Retryer {
 	})
 }
 
-// Call makes one request. If the store refuses the keys and there are other keys, Call repeats the
-// request. The errors are those of [Classify] and of the source of the keys.
-func Call[T any](ctx context.Context, c *Client, request func(context.Context) (T, error)) (out T, err error) {
+// CallWithKeyRefresh makes one request. If the store refuses the keys and there are other keys, Call repeats the
+// request. The errors are those of [ClassifyError] and of the source of the keys.
+func CallWithKeyRefresh[T any](ctx context.Context, c *Client, request func(context.Context) (T, error)) (out T, err error) {
 	send := func(keys aws.Credentials) (T, error) {
 		out, err := request(context.WithValue(ctx, signingKeys{}, keys))
-		return out, Classify(ctx, err, keys.SecretAccessKey, keys.SessionToken)
+		return out, ClassifyError(ctx, err, keys.SecretAccessKey, keys.SessionToken)
 	}
-	used, err := c.currentKeys(ctx, false)
+	used, err := c.cachedAccessKeys(ctx, false)
 	if err != nil {
 		return out, err
 	}
@@ -135,7 +135,7 @@ func Call[T any](ctx context.Context, c *Client, request func(context.Context) (
 		return out, err
 	}
 	for _, refused := range []bool{false, true} { // another request may have renewed the keys
-		keys, keysErr := c.currentKeys(ctx, refused)
+		keys, keysErr := c.cachedAccessKeys(ctx, refused)
 		if keysErr != nil {
 			break
 		}
@@ -146,7 +146,7 @@ func Call[T any](ctx context.Context, c *Client, request func(context.Context) (
 	return out, err
 }
 
-func (c *Client) currentKeys(ctx context.Context, refused bool) (aws.Credentials, error) {
+func (c *Client) cachedAccessKeys(ctx context.Context, refused bool) (aws.Credentials, error) {
 	return c.keys.Get(ctx, refused, "the keys of the store", func(ctx context.Context) (aws.Credentials, time.Time, error) {
 		keys, err := c.FetchKeys(ctx, refused)
 		if keys.CanExpire {

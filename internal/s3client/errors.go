@@ -83,8 +83,8 @@ var classByCode = map[string]errorClass{
 	"AuthorizationHeaderMalformed": classWrongEndpoint, "IllegalLocationConstraintException": classWrongEndpoint,
 }
 
-// classByStatus maps the status to kind and advice if there is no code, or an unknown one.
-func classByStatus(status int) errorClass {
+// errorClassForStatus maps the status to kind and advice if there is no code, or an unknown one.
+func errorClassForStatus(status int) errorClass {
 	switch {
 	case status == http.StatusUnauthorized:
 		return classBadKeys
@@ -106,8 +106,8 @@ func classByStatus(status int) errorClass {
 	return classBusy
 }
 
-// Classify adds a kind and the next thing to do to an error of the client, and removes URLs and secrets.
-func Classify(ctx context.Context, err error, secrets ...string) error {
+// ClassifyError adds a kind and the next thing to do to an error of the client, and removes URLs and secrets.
+func ClassifyError(ctx context.Context, err error, secrets ...string) error {
 	var known *lifecycle.Error
 	switch {
 	case err == nil:
@@ -120,7 +120,7 @@ func Classify(ctx context.Context, err error, secrets ...string) error {
 	if answer := parseServerError(err, secrets); answer != nil {
 		v, ok := classByCode[answer.Code]
 		if !ok {
-			v = classByStatus(answer.Status)
+			v = errorClassForStatus(answer.Status)
 		}
 		return v.kind.Errorf("%w; %s", answer, v.advice)
 	}
@@ -145,7 +145,7 @@ func parseServerError(err error, secrets []string) *ServerError {
 		for _, secret := range secrets {
 			text = lifecycle.NewSecret(secret).Redact(text)
 		}
-		return printable.Line(text, limit)
+		return printable.SanitizeLine(text, limit)
 	}
 	answer := &ServerError{Status: resp.HTTPStatusCode()}
 	if errors.As(err, &api) {
@@ -175,8 +175,8 @@ func unwrapTransportError(err error) error {
 	return err
 }
 
-// Code returns the server's error code.
-func Code(err error) string {
+// ErrorCode returns the server's error code.
+func ErrorCode(err error) string {
 	var answer *ServerError
 	if errors.As(err, &answer) {
 		return answer.Code
@@ -184,8 +184,8 @@ func Code(err error) string {
 	return ""
 }
 
-// Status returns the HTTP status of an error answer, or 0.
-func Status(err error) int {
+// HTTPStatusOf returns the HTTP status of an error answer, or 0.
+func HTTPStatusOf(err error) int {
 	var answer *ServerError
 	if errors.As(err, &answer) {
 		return answer.Status
@@ -216,5 +216,5 @@ func isRetryable(err error) aws.Ternary {
 	return aws.UnknownTernary
 }
 
-// IsKnownCode reports whether Classify has a rule for an error code.
-func IsKnownCode(code string) bool { return classByCode[code] != errorClass{} }
+// IsKnownErrorCode reports whether Classify has a rule for an error code.
+func IsKnownErrorCode(code string) bool { return classByCode[code] != errorClass{} }

@@ -9,10 +9,10 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// withWatchdog returns the caller's client with three changes. A request without progress ends.
+// newIdleTimeoutClient returns the caller's client with three changes. A request without progress ends.
 // Redirects are not followed, because a signature is valid for one host only. There is no limit for
 // the whole request, because uploads may take long.
-func withWatchdog(cfg Config) *http.Client {
+func newIdleTimeoutClient(cfg Config) *http.Client {
 	own := http.Client{}
 	if cfg.HTTP != nil {
 		own = *cfg.HTTP

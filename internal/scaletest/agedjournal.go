@@ -32,9 +32,9 @@ func AddEndedRuns(ctx context.Context, j lifecycle.Journal, n int) error {
 	return nil
 }
 
-// CreateAgedDir creates a directory journal with the runs of [AddEndedRuns]. To save the fsync of
-// each record, CreateAgedDir writes the files itself, and then lets the journal index them.
-func CreateAgedDir(ctx context.Context, dir string, n int) error {
+// CreateJournalWithOldRuns creates a directory journal with the runs of [AddEndedRuns]. To save the fsync of
+// each record, CreateJournalWithOldRuns writes the files itself, and then lets the journal index them.
+func CreateJournalWithOldRuns(ctx context.Context, dir string, n int) error {
 	source := journal.NewMemory()
 	if err := AddEndedRuns(ctx, source, n); err != nil {
 		return err
@@ -47,7 +47,7 @@ func CreateAgedDir(ctx context.Context, dir string, n int) error {
 		return err
 	}
 	for _, h := range heads {
-		if err := writeRun(ctx, source, h.Run, dir); err != nil {
+		if err := writeRunFile(ctx, source, h.Run, dir); err != nil {
 			return err
 		}
 	}
@@ -64,9 +64,9 @@ func CreateAgedDir(ctx context.Context, dir string, n int) error {
 	return j.Release(ctx, lease)
 }
 
-// AgeSiteFile gives the site file of a lab a journal with n ended runs. The journal is not the one
+// PointSiteAtOldJournal gives the site file of a lab a journal with n ended runs. The journal is not the one
 // that the lab watches, so that the lab's own reads are not measured.
-func AgeSiteFile(ctx context.Context, file string, n int) error {
+func PointSiteAtOldJournal(ctx context.Context, file string, n int) error {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -78,11 +78,11 @@ func AgeSiteFile(ctx context.Context, file string, n int) error {
 	if err := os.WriteFile(file, []byte(before+"\njournal: aged\n"+after), 0o600); err != nil {
 		return err
 	}
-	return CreateAgedDir(ctx, filepath.Join(filepath.Dir(file), "aged"), n)
+	return CreateJournalWithOldRuns(ctx, filepath.Join(filepath.Dir(file), "aged"), n)
 }
 
-// writeRun writes a run in the format that [journal.Dir] documents.
-func writeRun(ctx context.Context, source lifecycle.Journal, run, dir string) error {
+// writeRunFile writes a run in the format that [journal.Dir] documents.
+func writeRunFile(ctx context.Context, source lifecycle.Journal, run, dir string) error {
 	records, err := source.Records(ctx, run)
 	if err != nil {
 		return err

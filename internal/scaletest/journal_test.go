@@ -66,7 +66,7 @@ func TestEndedRunsOfOtherHostsAreNotRead(t *testing.T) {
 					w.Compute().CreateGroup("all", w.Compute().Nodes()...)
 					w.Compute().CreateGroup("upgrading")
 					w.Compute().CreateGroup("failed")
-					w.Compute().CreateTemplate("new", "all")
+					w.Compute().CreateBOSTemplate("new", "all")
 					require.NoError(t, scaletest.AddEndedRuns(t.Context(), w.Journal(), endedRuns))
 					s, j := w.Site(), &countedJournal{Journal: w.Journal()}
 					s.Journal = j
@@ -94,7 +94,7 @@ func countBytesRead(tb testing.TB) (n int64) {
 // The scan must not move into the directory journal. A new Dir stands for a new ncnctl process.
 func TestDirectoryIsNotScanned(t *testing.T) {
 	dir := t.TempDir()
-	require.NoError(t, scaletest.CreateAgedDir(t.Context(), dir, 200))
+	require.NoError(t, scaletest.CreateJournalWithOldRuns(t.Context(), dir, 200))
 	s := fakes.New(fakes.Layout{Workers: 3}).Site()
 	s.Journal = journal.NewDir(dir)
 	before := countBytesRead(t)
@@ -107,7 +107,7 @@ func TestDirectoryIsNotScanned(t *testing.T) {
 func BenchmarkAgedJournal(b *testing.B) {
 	for _, endedRuns := range []int{0, 20_000} {
 		dir := b.TempDir()
-		require.NoError(b, scaletest.CreateAgedDir(b.Context(), dir, endedRuns))
+		require.NoError(b, scaletest.CreateJournalWithOldRuns(b.Context(), dir, endedRuns))
 		s := fakes.New(fakes.Layout{Workers: 3}).Site()
 		s.Journal = journal.NewDir(dir)
 		b.Run(fmt.Sprintf("plan/ended=%d", endedRuns), func(b *testing.B) {

@@ -180,8 +180,8 @@ func newLab(t *testing.T, h *nodeFixture, newCluster func(fakes.Layout) *fakes.C
 		}
 	}
 
-	err = l.BootStore().Node(t.Context(), h.name, func(v membss.NodeView) error {
-		component, _ := v.ByName(xname)
+	err = l.BootStore().WithNodeView(t.Context(), h.name, func(v membss.NodeView) error {
+		component, _ := v.ComponentByXName(xname)
 		l.vm.mac = component.MAC[0]
 		return nil
 	})

@@ -207,8 +207,8 @@ func (m *machine) Do(_ context.Context, _ power.BMC, a power.Action) error {
 	return lifecycle.OpErrorf(lifecycle.Invalid, "vmtest", "this chassis knows no %s", a)
 }
 
-// Boot implements [power.Controller].
-func (m *machine) Boot(context.Context, power.BMC) (power.Boot, error) {
+// BootOverride implements [power.Controller].
+func (m *machine) BootOverride(context.Context, power.BMC) (power.Boot, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.boot, nil

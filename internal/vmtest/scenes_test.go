@@ -347,5 +347,5 @@ func (l *lab) requireDisarmed() {
 	l.t.Helper()
 	e, err := l.site.BSS.Get(l.t.Context(), xname)
 	require.NoError(l.t, err)
-	require.False(l.t, bss.IsArmed(e), e.Params)
+	require.False(l.t, bss.IsDiskWipeArmed(e), e.Params)
 }

@@ -30,44 +30,44 @@ type Control struct {
 
 // Pause starts no further host until [Control.Resume]. Running hosts continue.
 func (c Control) Pause(ctx context.Context, because string) error {
-	return c.sendRequest(ctx, ActionPause, "", because)
+	return c.recordRequestInJournal(ctx, ActionPause, "", because)
 }
 
 // Resume ends a pause.
 func (c Control) Resume(ctx context.Context, because string) error {
-	return c.sendRequest(ctx, ActionResume, "", because)
+	return c.recordRequestInJournal(ctx, ActionResume, "", because)
 }
 
 // Cancel ends the rollout. No further host is started. The runs of hosts are canceled at their next safe point, which is between
 // two steps, or where a step waits before its effect ([lifecycle.SafePoint]), and their Finally steps run.
 func (c Control) Cancel(ctx context.Context, because string) error {
-	return c.sendRequest(ctx, lifecycle.ActionCancel, "", because)
+	return c.recordRequestInJournal(ctx, lifecycle.ActionCancel, "", because)
 }
 
 // Delete cancels the rollout, and hides it from [Load] once it has ended. Its records stay. A
 // rollout that has ended can be deleted too.
 func (c Control) Delete(ctx context.Context, because string) error {
-	return c.sendRequest(ctx, ActionDelete, "", because)
+	return c.recordRequestInJournal(ctx, ActionDelete, "", because)
 }
 
 // Hold keeps a host that has not begun from being started, until [Control.Unhold] or [Control.Skip]. A host that has begun
 // is [lifecycle.Precondition].
 func (c Control) Hold(ctx context.Context, host, because string) error {
-	return c.sendRequest(ctx, ActionHold, host, because)
+	return c.recordRequestInJournal(ctx, ActionHold, host, because)
 }
 
 // Unhold ends the hold of a host.
 func (c Control) Unhold(ctx context.Context, host, because string) error {
-	return c.sendRequest(ctx, ActionUnhold, host, because)
+	return c.recordRequestInJournal(ctx, ActionUnhold, host, because)
 }
 
 // Skip leaves out a host that has not begun, or has failed. A host that runs or is done is
 // [lifecycle.Precondition]. Skip works after the rollout has failed or was canceled too, for [Reopen].
 func (c Control) Skip(ctx context.Context, host, because string) error {
-	return c.sendRequest(ctx, ActionSkip, host, because)
+	return c.recordRequestInJournal(ctx, ActionSkip, host, because)
 }
 
-func (c Control) sendRequest(ctx context.Context, action, host, because string) error {
+func (c Control) recordRequestInJournal(ctx context.Context, action, host, because string) error {
 	const op = "rollout.Control"
 	switch {
 	case c.Journal == nil:
@@ -75,7 +75,7 @@ func (c Control) sendRequest(ctx context.Context, action, host, because string) 
 	case strings.TrimSpace(because) == "":
 		return lifecycle.Errorf(lifecycle.Invalid, op, host, "the reason is empty: give one, for the records")
 	}
-	if err := c.checkRequest(ctx, action, host); err != nil {
+	if err := c.checkActionApplicable(ctx, action, host); err != nil {
 		return lifecycle.Wrap(err, op, host)
 	}
 	now := time.Now
@@ -88,8 +88,8 @@ func (c Control) sendRequest(ctx context.Context, action, host, because string) 
 	return lifecycle.Wrap(c.Journal.Signal(ctx, c.Rollout, lifecycle.Request{Action: action, Actor: c.Actor, Reason: because, Time: now().UTC()}), op, host)
 }
 
-// checkRequest refuses a request that can have no effect.
-func (c Control) checkRequest(ctx context.Context, action, host string) error {
+// checkActionApplicable refuses a request that can have no effect.
+func (c Control) checkActionApplicable(ctx context.Context, action, host string) error {
 	s, err := Load(ctx, c.Journal, c.Rollout)
 	if err != nil {
 		return err

@@ -56,12 +56,12 @@ func (h *HostState) isWaiting() bool { return h.Outcome == "" && h.Started.IsZer
 func (h *HostState) isRunning() bool { return h.Outcome == "" && !h.Started.IsZero() }
 func (h *HostState) canSkip() bool   { return h.isWaiting() || h.Outcome == lifecycle.OutcomeFailed }
 
-func (h *HostState) isSetAside() bool {
+func (h *HostState) isBlockedFromStarting() bool {
 	return h.Held != "" || h.driverErr != nil || h.Outage != nil && h.Outage.By != ""
 }
 
-// isLeftOut reports whether a host in [Rollout.Required] was refused or skipped.
-func (h *HostState) isLeftOut() bool {
+// isRequiredButSkipped reports whether a host in [Rollout.Required] was refused or skipped.
+func (h *HostState) isRequiredButSkipped() bool {
 	return h.Outcome == lifecycle.OutcomeSkipped && h.State == lifecycle.StateRefused
 }
 
@@ -158,7 +158,7 @@ type hostCounts struct {
 }
 
 func newScheduler(p Policy, hosts []HostState) (*scheduler, error) {
-	ws, err := p.parseWindows()
+	ws, err := p.validateAndParseWindows()
 	if err != nil {
 		return nil, err
 	}
@@ -220,7 +220,7 @@ func (r *scheduler) decideNext(s *State, now time.Time) Decision {
 	case s.Paused != "":
 		d.addBlockReason(BlockReason{Rule: "paused", Detail: "paused " + s.Paused})
 	default:
-		r.decideStarts(s, now, &d)
+		r.decideHostsToStart(s, now, &d)
 		r.haltIfBlockedTooLong(s, now, &d)
 	}
 	return d
@@ -248,14 +248,14 @@ func (d *Decision) dependsOnOutages() bool {
 
 func (d *Decision) addBlockReason(b BlockReason) { d.Reasons = append(d.Reasons, b) }
 
-func (d *Decision) limitWait(t time.Time) { d.WaitUntil = earlierTime(d.WaitUntil, t) }
+func (d *Decision) wakeNoLaterThan(t time.Time) { d.WaitUntil = earlierTime(d.WaitUntil, t) }
 
 // countHosts counts the hosts, and finds those that exceeded their deadline.
 func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
 	r.counts = hostCounts{nextWave: r.waves, runningIndex: -1}
 	clear(r.perWave)
 	clear(r.perGroup)
-	r.markWaitingGroups(s)
+	r.markGroupsAwaitingOthers(s)
 	c := &r.counts
 	for i := range s.Hosts {
 		h := &s.Hosts[i]
@@ -274,8 +274,8 @@ func (r *scheduler) countHosts(s *State, now time.Time, d *Decision) {
 	c.unavailable += len(s.OtherOutages)
 }
 
-// markWaitingGroups finds the groups that wait for earlier groups to end.
-func (r *scheduler) markWaitingGroups(s *State) {
+// markGroupsAwaitingOthers finds the groups that wait for earlier groups to end.
+func (r *scheduler) markGroupsAwaitingOthers(s *State) {
 	if r.after == nil {
 		return
 	}
@@ -301,10 +301,10 @@ func (r *scheduler) countEndedHost(h *HostState, i int) {
 	if r.Waves.Soak > 0 && h.Ended.After(c.lastEnd) {
 		c.lastEnd = h.Ended
 	}
-	r.countAttempt(i, h.Outcome == lifecycle.OutcomeFailed)
+	r.countSuccessOrFailure(i, h.Outcome == lifecycle.OutcomeFailed)
 }
 
-func (r *scheduler) countAttempt(i int, failed bool) {
+func (r *scheduler) countSuccessOrFailure(i int, failed bool) {
 	wave := &r.perWave[r.wave[i]]
 	r.counts.all.hosts++
 	wave.hosts++
@@ -323,7 +323,7 @@ func (r *scheduler) countWaitingHost(h *HostState, i int) {
 	c.waiting++
 	c.canaryOpen = c.canaryOpen || i < r.Canary
 	switch {
-	case !h.isSetAside() && !r.waitsForEarlierGroup(i):
+	case !h.isBlockedFromStarting() && !r.waitsForEarlierGroup(i):
 		c.nextWave = min(c.nextWave, r.wave[i])
 	case h.Held == "":
 		c.asideOut++
@@ -347,7 +347,7 @@ func (r *scheduler) countRunningHost(h *HostState, i int, now time.Time, d *Deci
 	}
 	switch deadline := since.Add(r.HostDeadline); {
 	case h.Overdue:
-		r.countAttempt(i, true)
+		r.countSuccessOrFailure(i, true)
 	case !now.Before(deadline):
 		d.Stop = append(d.Stop, h.Host)
 	default:
@@ -362,22 +362,22 @@ func (r *scheduler) haltReason(s *State) string {
 		h := &s.Hosts[c.canaryFail-1]
 		return fmt.Sprintf("the canary %s failed: %s", h.Host, cmp.Or(h.Message, "it exceeded its deadline"))
 	}
-	if over := r.describeBudgetExcess(r.Budget.Total, c.all); over != "" {
+	if over := r.describeFailureBudgetExcess(r.Budget.Total, c.all); over != "" {
 		return "too many hosts failed: " + over + r.formatFailedHosts(s, -1)
 	}
 	if r.Budget.PerWave == (IntOrPercent{}) {
 		return ""
 	}
 	for w := range r.perWave[:c.lastOpenedWave+1] {
-		if over := r.describeBudgetExcess(r.Budget.PerWave, r.perWave[w]); over != "" {
+		if over := r.describeFailureBudgetExcess(r.Budget.PerWave, r.perWave[w]); over != "" {
 			return fmt.Sprintf("too many hosts of wave %d of %d failed: %s%s", w+1, r.waves, over, r.formatFailedHosts(s, w))
 		}
 	}
 	return ""
 }
 
-// describeBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
-func (r *scheduler) describeBudgetExcess(a IntOrPercent, t attemptCount) string {
+// describeFailureBudgetExcess describes how the number of failed hosts exceeds a, or returns "".
+func (r *scheduler) describeFailureBudgetExcess(a IntOrPercent, t attemptCount) string {
 	if (a.Count > 0 || a.Percent == 0) && t.failed > a.Count {
 		return fmt.Sprintf("%d of %d tried failed, %d accepted", t.failed, t.hosts, a.Count)
 	}
@@ -404,8 +404,8 @@ func (r *scheduler) formatFailedHosts(s *State, wave int) string {
 	return ": " + names.String()
 }
 
-// decideStarts chooses the hosts to start, and adds the reasons when there are none.
-func (r *scheduler) decideStarts(s *State, now time.Time, d *Decision) {
+// decideHostsToStart chooses the hosts to start, and adds the reasons when there are none.
+func (r *scheduler) decideHostsToStart(s *State, now time.Time, d *Decision) {
 	if s.OutageError != "" {
 		d.addBlockReason(BlockReason{Rule: "out-unknown", Detail: "cannot determine which hosts are out of service: " + s.OutageError})
 		d.Blocked = r.counts.running == 0
@@ -432,17 +432,17 @@ func (r *scheduler) decideStarts(s *State, now time.Time, d *Decision) {
 func (r *scheduler) isTooEarlyToStart(s *State, now time.Time, d *Decision) (later bool) {
 	if now.Before(r.NotBefore) {
 		d.addBlockReason(BlockReason{Rule: "not-before", Detail: "the rollout begins", Until: r.NotBefore})
-		d.limitWait(r.NotBefore)
+		d.wakeNoLaterThan(r.NotBefore)
 		later = true
 	}
-	if closed, until := r.areWindowsClosed(now); closed {
+	if closed, until := r.isOutsideTimeWindows(now); closed {
 		d.addBlockReason(BlockReason{Rule: "window", Detail: "the windows are closed", Until: until})
-		d.limitWait(until)
+		d.wakeNoLaterThan(until)
 		later = true
 	}
 	if next := r.nextStaggeredStart(s, now); next.After(now) {
 		d.addBlockReason(BlockReason{Rule: "stagger", Detail: "the next start is staggered", Until: next})
-		d.limitWait(next)
+		d.wakeNoLaterThan(next)
 		later = true
 	}
 	return later
@@ -456,8 +456,8 @@ func (r *scheduler) nextStaggeredStart(s *State, now time.Time) time.Time {
 	return earlierTime(s.Hosts[s.LastStarted-1].Started, now).Add(r.Stagger)
 }
 
-// areWindowsClosed reports whether all windows are closed, and until when. The caller has called countHosts.
-func (r *scheduler) areWindowsClosed(now time.Time) (bool, time.Time) {
+// isOutsideTimeWindows reports whether all windows are closed, and until when. The caller has called countHosts.
+func (r *scheduler) isOutsideTimeWindows(now time.Time) (bool, time.Time) {
 	if len(r.windows) == 0 {
 		return false, time.Time{}
 	}
@@ -473,7 +473,7 @@ func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 	c := &r.counts
 	switch {
 	case c.nextWave == r.waves: // all waiting hosts are held or out, or wait for those
-		r.addSetAsideReasons(s, d)
+		r.addBlockedHostReasons(s, d)
 		return 0, false
 	case c.nextWave <= c.lastOpenedWave:
 		return c.lastOpenedWave, true
@@ -481,23 +481,23 @@ func (r *scheduler) lastStartableWave(s *State, now time.Time, d *Decision) (wav
 		d.addBlockReason(BlockReason{Rule: "wave", Detail: fmt.Sprintf("wave %d of %d has not ended: %d run", c.lastOpenedWave+1, r.waves, c.running)})
 		return 0, false
 	case c.canaryOpen:
-		r.addSetAsideReasons(s, d)
+		r.addBlockedHostReasons(s, d)
 		d.addBlockReason(BlockReason{Rule: "canary", Detail: "the canaries have not all succeeded"})
 		return 0, false
 	}
 	if soaked := earlierTime(c.lastEnd, now).Add(r.Waves.Soak); !c.lastEnd.IsZero() && soaked.After(now) {
 		d.addBlockReason(BlockReason{Rule: "soak", Detail: fmt.Sprintf("wave %d of %d is soaking", c.lastOpenedWave+1, r.waves), Until: soaked})
-		d.limitWait(soaked)
+		d.wakeNoLaterThan(soaked)
 		return 0, false
 	}
 	if s.Healthy < c.nextWave {
-		r.requestHealthCheck(s, now, d)
+		r.requestHealthCheckOrHalt(s, now, d)
 		return 0, false
 	}
 	return c.nextWave, true
 }
 
-func (r *scheduler) requestHealthCheck(s *State, now time.Time, d *Decision) {
+func (r *scheduler) requestHealthCheckOrHalt(s *State, now time.Time, d *Decision) {
 	limit := orDefault(r.HealthDeadline, DefaultHealthDeadline)
 	since := s.GateSince
 	if since.IsZero() {
@@ -511,14 +511,14 @@ func (r *scheduler) requestHealthCheck(s *State, now time.Time, d *Decision) {
 		return
 	}
 	d.CheckHealth = true
-	d.limitWait(deadline)
+	d.wakeNoLaterThan(deadline)
 	d.addBlockReason(BlockReason{Rule: "health", Detail: fmt.Sprintf("the health gate before wave %d of %d has not passed: %s", r.counts.nextWave+1,
 		r.waves, cmp.Or(s.Unhealthy, "Health has not been called yet"))})
 }
 
 // selectHostsToStart takes the first hosts that no rule blocks.
 func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
-	only := r.serialGroup(s, wave)
+	only := r.currentSerialGroup(s, wave)
 	unavailable := r.counts.unavailable
 	var limited, grouped, serial int // number of hosts that each rule blocks
 	var most int                     // width of the last full group
@@ -528,7 +528,7 @@ func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 			break
 		}
 		h, group := &s.Hosts[i], r.group[i]
-		if !h.isWaiting() || h.Deferred || h.isSetAside() || r.waitsForEarlierGroup(i) {
+		if !h.isWaiting() || h.Deferred || h.isBlockedFromStarting() || r.waitsForEarlierGroup(i) {
 			continue
 		}
 		more := 1
@@ -565,8 +565,8 @@ func (r *scheduler) selectHostsToStart(s *State, wave, slots int, d *Decision) {
 	}
 }
 
-// serialGroup returns the only group whose hosts may be started; -1 means any group.
-func (r *scheduler) serialGroup(s *State, wave int) int {
+// currentSerialGroup returns the only group whose hosts may be started; -1 means any group.
+func (r *scheduler) currentSerialGroup(s *State, wave int) int {
 	switch {
 	case !r.Serial:
 		return -1
@@ -578,7 +578,7 @@ func (r *scheduler) serialGroup(s *State, wave int) int {
 		last = r.group[s.LastStarted-1]
 	}
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; r.wave[i] > wave || !h.isWaiting() || h.isSetAside() || r.waitsForEarlierGroup(i) {
+		if h := &s.Hosts[i]; r.wave[i] > wave || !h.isWaiting() || h.isBlockedFromStarting() || r.waitsForEarlierGroup(i) {
 			continue
 		}
 		if r.group[i] == last {
@@ -609,8 +609,8 @@ func (r *scheduler) unavailableBlockReason(s *State, unavailable int) BlockReaso
 		"%d of %d are unavailable, the limit is %d: %s", unavailable, len(s.Hosts), r.maxUnavailable, names.String())}
 }
 
-// addSetAsideReasons names the hosts that are held or out of service.
-func (r *scheduler) addSetAsideReasons(s *State, d *Decision) {
+// addBlockedHostReasons names the hosts that are held or out of service.
+func (r *scheduler) addBlockedHostReasons(s *State, d *Decision) {
 	var held, out, barred nameList
 	for i := range s.Hosts {
 		switch h := &s.Hosts[i]; {
@@ -619,7 +619,7 @@ func (r *scheduler) addSetAsideReasons(s *State, d *Decision) {
 			held.addName(fmt.Sprintf("%s (held %s)", h.Host, h.Held))
 		case h.driverErr != nil:
 			d.addBlockReason(BlockReason{Rule: "driver", Detail: h.driverErr.Error()})
-		case h.isSetAside():
+		case h.isBlockedFromStarting():
 			out.addName(h.Outage.String())
 		case r.waitsForEarlierGroup(i):
 			barred.addName(h.Host)
@@ -649,7 +649,7 @@ func (r *scheduler) haltIfBlockedTooLong(s *State, now time.Time, d *Decision) {
 	}
 	deadline := since.Add(limit)
 	if now.Before(deadline) {
-		d.limitWait(deadline)
+		d.wakeNoLaterThan(deadline)
 		return
 	}
 	d.Halt = fmt.Sprintf("nothing could be started for %v: %s", limit, formatBlockReasons(d.Reasons))

@@ -15,7 +15,7 @@ func Decider(p Policy, s *State) (func(time.Time) Decision, error) {
 
 // WindowAt reports whether one of the windows is open, and a time until which the answer is valid.
 func WindowAt(now time.Time, all ...Window) (bool, time.Time, error) {
-	ws, err := Policy{Windows: all}.parseWindows()
+	ws, err := Policy{Windows: all}.validateAndParseWindows()
 	if err != nil {
 		return false, time.Time{}, err
 	}

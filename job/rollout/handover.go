@@ -23,7 +23,7 @@ func (r *Rollout) CheckHandover(s Status, now time.Time) error {
 	for i := range state.Hosts {
 		state.Hosts[i].Since = now // as in a resumed rollout
 	}
-	return rules.checkHandover(&state, rules.decideNext(&state, now))
+	return rules.checkNeedsOtherDriver(&state, rules.decideNext(&state, now))
 }
 
 // markHostsForOtherDriver marks the hosts that this process must not work on.
@@ -36,8 +36,8 @@ func (r *Rollout) markHostsForOtherDriver(s *State) {
 	}
 }
 
-// checkHandover returns a host's CheckDriver error if this process has nothing left to do or to wait for. next is the last decision.
-func (r *scheduler) checkHandover(s *State, next Decision) (refusal error) {
+// checkNeedsOtherDriver returns a host's CheckDriver error if this process has nothing left to do or to wait for. next is the last decision.
+func (r *scheduler) checkNeedsOtherDriver(s *State, next Decision) (refusal error) {
 	if s.Canceled != "" || next.Done || len(next.Start) > 0 {
 		return nil
 	}

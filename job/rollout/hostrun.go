@@ -73,7 +73,7 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 		again := false
 		err = guard.Call("the planning", func() (err error) { // the steps have their own guard
 			if resume {
-				again, err = h.continueRun(ctx)
+				again, err = h.resumeRetryOrStart(ctx)
 			} else {
 				again, err = h.planAndRun(ctx)
 			}
@@ -89,12 +89,12 @@ func (h *hostRun) driveToEnd(ctx context.Context, resume bool) (err error, open 
 			return err, false
 		case h.isStopping(ctx):
 			return nil, true
-		case h.isLockedError(err) && (!h.isOwnRunOpen(err) || time.Since(free) < hostReleaseTimeout):
+		case h.isLockedError(err) && (!h.isUnfinishedAndLockedElsewhere(err) || time.Since(free) < hostReleaseTimeout):
 			attempt-- // another run on the target is no failure of the host
 		case h.isLockedError(err):
 			return err, true
 		case !again && lifecycle.StateOf(err) != lifecycle.StateOpen, attempt == maxHostAttempts:
-			return err, h.isOpen(ctx)
+			return err, h.mayBeUnfinished(ctx)
 		}
 		detail := "the run is resumed: " + err.Error()
 		if h.isLockedError(err) {
@@ -144,8 +144,8 @@ func (h *hostRun) makePlan(ctx context.Context) (*lifecycle.Plan, error) {
 	return h.d.rollout.Plan(ctx, h.name)
 }
 
-// continueRun resumes the host's run, which may have ended, or may not have a plan yet.
-func (h *hostRun) continueRun(ctx context.Context) (again bool, err error) {
+// resumeRetryOrStart resumes the host's run, which may have ended, or may not have a plan yet.
+func (h *hostRun) resumeRetryOrStart(ctx context.Context) (again bool, err error) {
 	records, err := h.journal.Records(ctx, h.id)
 	status := lifecycle.Summarize(records)
 	take := lifecycle.Resume
@@ -196,14 +196,14 @@ func (h *hostRun) checkLockedByOtherRun(ctx context.Context) error {
 	return nil
 }
 
-// isOwnRunOpen reports whether the host's own run is open while another driver holds the host.
-func (h *hostRun) isOwnRunOpen(err error) bool {
+// isUnfinishedAndLockedElsewhere reports whether the host's own run is open while another driver holds the host.
+func (h *hostRun) isUnfinishedAndLockedElsewhere(err error) bool {
 	var held *lifecycle.LockedError
 	return errors.As(err, &held) && (held.Run == h.id || h.isBegun)
 }
 
-// isOpen reports whether the run is open, or may be.
-func (h *hostRun) isOpen(ctx context.Context) bool {
+// mayBeUnfinished reports whether the run is open, or may be.
+func (h *hostRun) mayBeUnfinished(ctx context.Context) bool {
 	status, err := lifecycle.StatusOf(ctx, h.journal, h.id)
 	return err == nil && status.State == lifecycle.StateOpen || err != nil && !errors.Is(err, lifecycle.NotFound)
 }

@@ -68,7 +68,7 @@ type Budget struct {
 
 // Check returns a [lifecycle.Invalid] error for an invalid policy. To check the windows, Check reads the system's time zone data.
 func (p Policy) Check() error {
-	_, err := p.parseWindows()
+	_, err := p.validateAndParseWindows()
 	return err
 }
 
@@ -101,7 +101,7 @@ func (p Policy) validate() error {
 	return nil
 }
 
-func (p Policy) parseWindows() (windowSet, error) {
+func (p Policy) validateAndParseWindows() (windowSet, error) {
 	if err := p.validate(); err != nil {
 		return nil, err
 	}

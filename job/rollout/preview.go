@@ -101,7 +101,7 @@ func (p *simulation) applyDecision(d Decision) {
 	if d.Halt != "" {
 		p.state.Halted = d.Halt
 	}
-	p.state.updateWaitStarts(d, p.now)
+	p.state.updateDeadlineTimers(d, p.now)
 	unavailable := p.rules.counts.unavailable
 	for _, host := range d.Start {
 		i := p.index[host]
@@ -110,7 +110,7 @@ func (p *simulation) applyDecision(d Decision) {
 		}
 	}
 	if unavailable > len(p.Peak.Hosts) {
-		p.recordPeak()
+		p.recordPeakUnavailability()
 	}
 }
 
@@ -130,8 +130,8 @@ func (p *simulation) startHost(i int) {
 	}
 }
 
-// recordPeak records this moment if it has the most unavailable hosts so far.
-func (p *simulation) recordPeak() {
+// recordPeakUnavailability records this moment if it has the most unavailable hosts so far.
+func (p *simulation) recordPeakUnavailability() {
 	p.Peak = Moment{Time: p.now}
 	for i := range p.state.Hosts {
 		if h := &p.state.Hosts[i]; h.isRunning() || h.Outage != nil {

@@ -18,8 +18,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/randid"
 )
 
-// runKind returns the plan kind of a rollout's own run, whose steps are the hosts.
-func runKind(job Job) string { return lifecycle.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
+// planKindOfJob returns the plan kind of a rollout's own run, whose steps are the hosts.
+func planKindOfJob(job Job) string { return lifecycle.JobKindPrefix + cmp.Or(job.Kind, "rollout") }
 
 // DefaultPollInterval is the default of [Rollout.PollInterval].
 const DefaultPollInterval = 10 * time.Second
@@ -102,7 +102,7 @@ func (r *Rollout) Run(ctx context.Context, opts ...lifecycle.Option) error {
 	d := r.newDriver(opts)
 	switch _, err := d.Journal.Records(ctx, r.ID); {
 	case err == nil:
-		if err := d.continueRollout(ctx); err != nil {
+		if err := d.acquireAndRestoreState(ctx); err != nil {
 			return lifecycle.WrapOp(err, op)
 		}
 	case errors.Is(err, lifecycle.NotFound):
@@ -181,7 +181,7 @@ func (a planArgs) toPlanRecord(id string) (*lifecycle.PlanRecord, error) {
 	if err != nil {
 		return nil, lifecycle.OpErrorf(lifecycle.Invalid, "rollout", "the policy cannot be written as JSON: %w", err)
 	}
-	p := &lifecycle.PlanRecord{Kind: runKind(a.Job), Target: "rollout-" + id, Args: text}
+	p := &lifecycle.PlanRecord{Kind: planKindOfJob(a.Job), Target: "rollout-" + id, Args: text}
 	for _, h := range a.Hosts {
 		p.Steps = append(p.Steps, lifecycle.StepRecord{ID: h, Effect: lifecycle.Idempotent})
 	}
@@ -258,8 +258,8 @@ func (d *driver) createRollout(ctx context.Context) error {
 	return nil
 }
 
-// continueRollout restores the driver's state from the records of the rollout.
-func (d *driver) continueRollout(ctx context.Context) error {
+// acquireAndRestoreState restores the driver's state from the records of the rollout.
+func (d *driver) acquireAndRestoreState(ctx context.Context) error {
 	records, err := d.Journal.Records(ctx, d.rollout.ID)
 	if err != nil {
 		return err
@@ -329,8 +329,8 @@ func (d *driver) initState(a planArgs, s State) (err error) {
 
 // driveRollout runs the rest of the rollout.
 func (d *driver) driveRollout(ctx context.Context, op string) error {
-	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: runKind(d.rollout.Job)})
-	d.handleNewRequests(ctx) // a request to cancel must take effect before any further step
+	d.emitEvent(lifecycle.Event{Type: lifecycle.EventPlan, Summary: planKindOfJob(d.rollout.Job)})
+	d.pollControlRequests(ctx) // a request to cancel must take effect before any further step
 	state, err := d.runHosts(jobscope.New(ctx))
 	if d.stopCause == nil {
 		d.recordEnd(ctx, state, err)
@@ -348,7 +348,7 @@ func (d *driver) driveRollout(ctx context.Context, op string) error {
 	}
 	d.emitEvent(end)
 	if err == nil {
-		err = d.observers.Err()
+		err = d.observers.FirstPanic()
 	}
 	if err == nil {
 		return nil
@@ -368,7 +368,7 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 	for state == lifecycle.StateOpen && d.stopCause == nil {
 		state = d.decideAndWait(ctx)
 	}
-	if why := d.state.describeLeftOutHosts(); why != "" && state == lifecycle.StateDone && d.stopCause == nil {
+	if why := d.state.describeSkippedRequiredHosts(); why != "" && state == lifecycle.StateDone && d.stopCause == nil {
 		d.recordHalt(ctx, why)
 		state = lifecycle.StateFailed
 	}
@@ -380,7 +380,7 @@ func (d *driver) runHosts(ctx context.Context) (lifecycle.State, error) {
 
 // decideAndWait makes one decision, applies it, and waits for the next event. The result is [lifecycle.StateOpen] until all hosts have ended.
 func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
-	d.handleNewRequests(ctx)
+	d.pollControlRequests(ctx)
 	d.callAdmitHook(ctx)
 	d.state.clampFutureTimes(d.Now())
 	var next Decision
@@ -389,7 +389,7 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 		next = d.rules.decideNext(&d.state, d.Now())
 		if !outIsFresh && next.dependsOnOutages() {
 			d.refreshOutages(ctx)
-			d.handleNewRequests(ctx) // Unavailable may have taken long
+			d.pollControlRequests(ctx) // Unavailable may have taken long
 			outIsFresh = true
 			continue
 		}
@@ -402,7 +402,7 @@ func (d *driver) decideAndWait(ctx context.Context) lifecycle.State {
 		return next.State
 	}
 	if len(d.running) == 0 {
-		if err := d.rules.checkHandover(&d.state, next); err != nil {
+		if err := d.rules.checkNeedsOtherDriver(&d.state, next); err != nil {
 			d.stopRollout(err)
 			return lifecycle.StateOpen
 		}
@@ -426,7 +426,7 @@ func (d *driver) callAdmitHook(ctx context.Context) {
 // applyDecision carries out a decision, and reports whether to decide again at once.
 func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 	now := d.Now()
-	d.state.updateWaitStarts(next, now)
+	d.state.updateDeadlineTimers(next, now)
 	if next.Halt != "" {
 		d.recordHalt(ctx, next.Halt)
 		return d.stopCause == nil
@@ -436,11 +436,11 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 		d.state.Hosts[i].Overdue = true
 		d.cancelHostRun(i, "rollout "+d.rollout.ID, fmt.Sprintf("the host ran longer than %v", d.rules.HostDeadline))
 	}
-	if len(next.Start) > 0 && !d.confirmStart(ctx) {
+	if len(next.Start) > 0 && !d.callConfirmHookOnce(ctx) {
 		return d.stopCause == nil
 	}
 	for _, host := range next.Start {
-		if closed, _ := d.rules.areWindowsClosed(d.Now()); closed { // writing the records of other starts may have taken long
+		if closed, _ := d.rules.isOutsideTimeWindows(d.Now()); closed { // writing the records of other starts may have taken long
 			return true
 		}
 		seen := d.handledRequests
@@ -451,12 +451,12 @@ func (d *driver) applyDecision(ctx context.Context, next Decision) bool {
 			return d.stopCause == nil
 		}
 	}
-	changed := next.CheckHealth && d.checkHealth(ctx, now)
+	changed := next.CheckHealth && d.pollHealthGate(ctx, now)
 	return changed || len(next.Start)+len(next.Stop) > 0
 }
 
-// confirmStart calls Confirm if that is due, and reports whether hosts may start.
-func (d *driver) confirmStart(ctx context.Context) bool {
+// callConfirmHookOnce calls Confirm if that is due, and reports whether hosts may start.
+func (d *driver) callConfirmHookOnce(ctx context.Context) bool {
 	if d.isConfirmed || d.rollout.Confirm == nil {
 		return true
 	}
@@ -473,7 +473,7 @@ func (d *driver) confirmStart(ctx context.Context) bool {
 
 // recordHalt records that the rollout halted, so that no further host starts after a resume either.
 func (d *driver) recordHalt(ctx context.Context, why string) {
-	if d.appendOrStop(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why}) {
+	if d.appendRecordOrStop(ctx, lifecycle.Record{Type: lifecycle.RecordResult, Outcome: lifecycle.OutcomeFailed, Kind: lifecycle.Precondition, Message: why}) {
 		d.state.Halted = why
 		d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: "halted: " + why})
 	}
@@ -498,11 +498,11 @@ func (d *driver) startHost(ctx context.Context, i int) bool {
 			intent.HostRev = int64(len(records))
 		}
 	}
-	if !d.appendOrStop(ctx, intent) {
+	if !d.appendRecordOrStop(ctx, intent) {
 		return false
 	}
 	// Until the intent was durable, a request to hold or cancel could release the host to another job.
-	d.handleNewRequests(ctx)
+	d.pollControlRequests(ctx)
 	if !h.isWaiting() { // skipped
 		return true
 	}
@@ -520,8 +520,8 @@ func (r *Rollout) needsNewPlan(records []lifecycle.Record) bool {
 	return r.Replan != nil && hasFailed && (r.ShouldRetry == nil || !r.ShouldRetry(run))
 }
 
-// appendOrStop writes a record of the rollout. If that fails, the rollout stops, and can be resumed.
-func (d *driver) appendOrStop(ctx context.Context, rec lifecycle.Record) bool {
+// appendRecordOrStop writes a record of the rollout. If that fails, the rollout stops, and can be resumed.
+func (d *driver) appendRecordOrStop(ctx context.Context, rec lifecycle.Record) bool {
 	err := d.appendRecord(ctx, rec)
 	if err != nil {
 		d.stopRollout(err)
@@ -588,8 +588,8 @@ func (r *Rollout) fetchOutages(ctx context.Context, p Policy, s *State, index ma
 	}
 }
 
-// checkHealth calls Health, and reports whether the answer has changed.
-func (d *driver) checkHealth(ctx context.Context, now time.Time) bool {
+// pollHealthGate calls Health, and reports whether the answer has changed.
+func (d *driver) pollHealthGate(ctx context.Context, now time.Time) bool {
 	if since := now.Sub(d.healthAt); since >= 0 && since < d.pollInterval() {
 		return false
 	}
@@ -629,7 +629,7 @@ func (d *driver) waitForEvent(ctx context.Context, until time.Time) {
 	case res := <-d.results:
 		d.handleHostResult(ctx, res)
 	}
-	d.handlePendingResults(ctx)
+	d.drainHostResults(ctx)
 }
 
 func errInterrupted(ctx context.Context) error {
@@ -640,8 +640,8 @@ func errAskedToStop() error {
 	return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "asked to stop")
 }
 
-// handlePendingResults handles the results of other hosts that have ended in the meantime.
-func (d *driver) handlePendingResults(ctx context.Context) {
+// drainHostResults handles the results of other hosts that have ended in the meantime.
+func (d *driver) drainHostResults(ctx context.Context) {
 	for d.stopCause == nil {
 		select {
 		case res := <-d.results:
@@ -727,7 +727,7 @@ func (d *driver) recordEnd(ctx context.Context, state lifecycle.State, cause err
 	if cause != nil {
 		rec.Kind, rec.Message = lifecycle.KindOf(cause), cause.Error()
 	}
-	d.appendOrStop(ctx, rec)
+	d.appendRecordOrStop(ctx, rec)
 }
 
 // finalError returns the error of a rollout that has ended.
@@ -739,7 +739,7 @@ func (d *driver) finalError(state lifecycle.State) error {
 		return lifecycle.OpErrorf(lifecycle.Canceled, "rollout", "canceled %s; %s", d.state.Canceled, d.formatSummary())
 	default:
 		text := fmt.Sprintf("%s; halted: %s", d.formatSummary(), d.state.Halted)
-		return &lifecycle.Error{Op: "rollout", Kind: d.failureKind(), Err: &haltedError{text, d.failures}}
+		return &lifecycle.Error{Op: "rollout", Kind: d.firstHostErrorKind(), Err: &haltedError{text, d.failures}}
 	}
 }
 
@@ -761,8 +761,8 @@ func (e *haltedError) Unwrap() []error {
 	return errs
 }
 
-// failureKind returns the kind of the first host's failure, or [lifecycle.Precondition] when no host failed.
-func (d *driver) failureKind() lifecycle.Kind {
+// firstHostErrorKind returns the kind of the first host's failure, or [lifecycle.Precondition] when no host failed.
+func (d *driver) firstHostErrorKind() lifecycle.Kind {
 	for i := range d.state.Hosts {
 		if h := &d.state.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed && h.Kind != "" && h.Kind != lifecycle.Canceled {
 			return h.Kind
@@ -829,8 +829,8 @@ func (d *driver) releaseLease(ctx context.Context) error {
 	return d.Journal.Release(ctx, d.lease)
 }
 
-// handleNewRequests handles new requests to the rollout.
-func (d *driver) handleNewRequests(ctx context.Context) {
+// pollControlRequests handles new requests to the rollout.
+func (d *driver) pollControlRequests(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 		d.stopRollout(errInterrupted(ctx))
@@ -847,18 +847,18 @@ func (d *driver) handleNewRequests(ctx context.Context) {
 	}
 	for ; d.handledRequests < len(asked); d.handledRequests++ {
 		if !isCancelRequest(asked[d.handledRequests]) || d.handledRequests >= d.oldRequests {
-			d.handleRequest(ctx, asked[d.handledRequests])
+			d.applyControlRequest(ctx, asked[d.handledRequests])
 		}
 	}
 }
 
-func (d *driver) handleRequest(ctx context.Context, req lifecycle.Request) {
+func (d *driver) applyControlRequest(ctx context.Context, req lifecycle.Request) {
 	s := &d.state
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := d.index[host]
 	switch {
-	case s.isRecordedSkip(req, d.index):
-	case !s.applyRequest(req, d.index):
+	case s.consumeRecordedSkip(req, d.index):
+	case !s.applyControlRequest(req, d.index):
 		if !known || req.Time.After(s.Hosts[i].Started) { // else the request took effect before the host began
 			d.emitEvent(lifecycle.Event{Type: lifecycle.EventWait, Detail: fmt.Sprintf("request %q %s is ignored: the action or host is unknown, or the host has begun",
 				req.Action, formatActorAndReason(req))})

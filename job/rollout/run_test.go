@@ -452,7 +452,7 @@ func TestRolloutIsTakenOver(t *testing.T) {
 		first := j.Controller("first")
 		ended := f.startRollout(t, f.newRollout(rollout.Policy{MaxConcurrent: 2}, hostNames(4)), lifecycle.WithJournal(first))
 		time.Sleep(5 * time.Minute)
-		first.Expire()
+		first.ExpireLeases()
 		second := f.newRollout(rollout.Policy{}, nil)
 		require.NoError(t, second.Run(t.Context(), lifecycle.WithJournal(j.Controller("second"))))
 		err := ended()

@@ -88,10 +88,10 @@ func statusFromRecords(records []lifecycle.Record, asked []lifecycle.Request) (S
 	s.Hosts.replayRecords(records)
 	index := s.Hosts.indexByHost()
 	for i, req := range asked {
-		if isCancelRequest(req) && i < countRequestsBeforeRetry(records) || s.Hosts.isRecordedSkip(req, index) {
+		if isCancelRequest(req) && i < countRequestsBeforeRetry(records) || s.Hosts.consumeRecordedSkip(req, index) {
 			continue
 		}
-		s.Hosts.applyRequest(req, index)
+		s.Hosts.applyControlRequest(req, index)
 		if at, ok := findHostToSkip(req, index); ok && s.Hosts.Hosts[at].canSkip() { // the next driver records that
 			skip := lifecycle.Record{Outcome: lifecycle.OutcomeSkipped, Message: "skipped " + formatActorAndReason(req)}
 			s.Hosts.Hosts[at].markEnded(skip, req.Time)
@@ -183,7 +183,7 @@ func (s *State) replayRecords(records []lifecycle.Record) {
 func (s *State) resetFailedHosts() {
 	s.Halted = ""
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isLeftOut() {
+		if h := &s.Hosts[i]; h.Outcome == lifecycle.OutcomeFailed || h.isRequiredButSkipped() {
 			*h = HostState{
 				Host: h.Host, Group: h.Group, Attempts: h.Attempts, Run: h.Run, EarlierRuns: h.EarlierRuns, skips: h.skips,
 			}
@@ -191,11 +191,11 @@ func (s *State) resetFailedHosts() {
 	}
 }
 
-// describeLeftOutHosts names the required hosts that were refused or skipped, with the reasons, or returns "".
-func (s *State) describeLeftOutHosts() string {
+// describeSkippedRequiredHosts names the required hosts that were refused or skipped, with the reasons, or returns "".
+func (s *State) describeSkippedRequiredHosts() string {
 	var hosts nameList
 	for i := range s.Hosts {
-		if h := &s.Hosts[i]; h.isLeftOut() {
+		if h := &s.Hosts[i]; h.isRequiredButSkipped() {
 			hosts.addName(h.Host + " was left out: " + h.Message)
 		}
 	}
@@ -209,9 +209,9 @@ func findHostToSkip(req lifecycle.Request, index map[string]int) (int, bool) {
 	return i, isSkip && known
 }
 
-// isRecordedSkip pairs a request with a recorded skip, and reports whether there was one. Such a
+// consumeRecordedSkip pairs a request with a recorded skip, and reports whether there was one. Such a
 // request must not skip a required host again after a retry.
-func (s *State) isRecordedSkip(req lifecycle.Request, index map[string]int) bool {
+func (s *State) consumeRecordedSkip(req lifecycle.Request, index map[string]int) bool {
 	i, ok := findHostToSkip(req, index)
 	if !ok || s.Hosts[i].skips == 0 {
 		return false
@@ -247,8 +247,8 @@ func (s *State) clampFutureTimes(now time.Time) {
 	limit(&s.BlockedSince)
 }
 
-// updateWaitStarts records the beginning of the waits that have a deadline.
-func (s *State) updateWaitStarts(d Decision, now time.Time) {
+// updateDeadlineTimers records the beginning of the waits that have a deadline.
+func (s *State) updateDeadlineTimers(d Decision, now time.Time) {
 	since := func(t *time.Time, on bool) {
 		if !on {
 			*t = time.Time{}
@@ -260,9 +260,9 @@ func (s *State) updateWaitStarts(d Decision, now time.Time) {
 	since(&s.GateSince, d.CheckHealth)
 }
 
-// applyRequest applies a request to the state, and reports whether the state changed. Hosts that have begun cannot be held,
+// applyControlRequest applies a request to the state, and reports whether the state changed. Hosts that have begun cannot be held,
 // and can be skipped only after a failure.
-func (s *State) applyRequest(req lifecycle.Request, index map[string]int) bool {
+func (s *State) applyControlRequest(req lifecycle.Request, index map[string]int) bool {
 	action, host, _ := strings.Cut(req.Action, " ")
 	i, known := index[host]
 	waits := known && s.Hosts[i].isWaiting()

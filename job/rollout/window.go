@@ -40,15 +40,15 @@ func (w Window) parseWindow() (parsedWindow, error) {
 	if len(w.Days) == 0 {
 		out.days = [7]bool{true, true, true, true, true, true, true}
 	}
-	if out.start, err = parseClock(w.Start); err != nil {
+	if out.start, err = parseTimeOfDay(w.Start); err != nil {
 		return out, err
 	}
-	out.end, err = parseClock(w.End)
+	out.end, err = parseTimeOfDay(w.End)
 	return out, err
 }
 
-// parseClock returns the minutes from midnight of "22:00".
-func parseClock(text string) (int, error) {
+// parseTimeOfDay returns the minutes from midnight of "22:00".
+func parseTimeOfDay(text string) (int, error) {
 	clock, err := time.Parse("15:04", text)
 	if err != nil {
 		return 0, lifecycle.OpErrorf(lifecycle.Invalid, "rollout.Window", "%q is not a time of day: want 22:00", text)

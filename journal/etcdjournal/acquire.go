@@ -30,8 +30,8 @@ type heldLock struct {
 // Acquire implements [lifecycle.Journal].
 func (j *Journal) Acquire(ctx context.Context, target, run, owner string) (lifecycle.Lease, error) {
 	const op = "etcdjournal.Acquire"
-	if err := contract.CheckAcquire(ctx, target, run, owner); err != nil {
-		return lifecycle.Lease{}, lifecycle.Wrap(err, op, contract.TargetHost(target))
+	if err := contract.ValidateAcquireArgs(ctx, target, run, owner); err != nil {
+		return lifecycle.Lease{}, lifecycle.Wrap(err, op, contract.TargetNameIfValid(target))
 	}
 	l := &heldLock{Lease: lifecycle.Lease{Target: target, Run: run, Owner: owner}, nonce: rand.Text()}
 	j.mu.Lock()
@@ -61,25 +61,25 @@ func (j *Journal) tryAcquire(ctx context.Context, c *clientv3.Client, l *heldLoc
 		l.Epoch = now.last.Epoch
 		return nil
 	}
-	if err := j.checkFree(ctx, c, l, now); err != nil {
+	if err := j.checkCanAcquire(ctx, c, l, now); err != nil {
 		return err
 	}
-	session, err := j.openSession(ctx, c)
+	session, err := j.ensureEtcdLease(ctx, c)
 	if err != nil {
 		return err
 	}
 	l.Epoch = now.last.Epoch + 1
-	ops, err := j.lockOps(l, session)
+	ops, err := j.buildLockOps(l, session)
 	if err != nil {
 		return err
 	}
 	isUnchanged := func(key string, rev int64) clientv3.Cmp { return clientv3.Compare(clientv3.ModRevision(key), "=", rev) }
 	resp, err := c.Txn(ctx).If(
-		isUnchanged(j.keys.targetKey(l.Target), now.targetRev), isUnchanged(j.keys.summaryKey(l.Run), now.headRev),
-		keyIsAbsent(j.keys.runLockKey(l.Run)),
+		isUnchanged(j.keys.lastLeaseKey(l.Target), now.targetRev), isUnchanged(j.keys.summaryKey(l.Run), now.headRev),
+		cmpKeyAbsent(j.keys.runLockKey(l.Run)),
 	).Then(ops...).Commit()
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
-		j.invalidateSession(session)
+		j.forgetEtcdLease(session)
 		return errStaleRead
 	}
 	if err == nil && !resp.Succeeded {
@@ -98,8 +98,8 @@ type lockState struct {
 }
 
 func (j *Journal) readLockState(ctx context.Context, c *clientv3.Client, target, run string) (s lockState, err error) {
-	kvs, err := getAll(ctx, c,
-		j.keys.targetKey(target), j.keys.targetLockKey(target), j.keys.runLockKey(run), j.keys.summaryKey(run), j.keys.openRunKey(run))
+	kvs, err := getKeysAtomically(ctx, c,
+		j.keys.lastLeaseKey(target), j.keys.targetLockKey(target), j.keys.runLockKey(run), j.keys.summaryKey(run), j.keys.openRunKey(run))
 	if err != nil {
 		return s, err
 	}
@@ -119,8 +119,8 @@ func (j *Journal) readLockState(ctx context.Context, c *clientv3.Client, target,
 	return s, err
 }
 
-// getAll reads keys at one revision, for a write that follows. A missing key is nil.
-func getAll(ctx context.Context, c *clientv3.Client, keys ...string) ([]*mvccpb.KeyValue, error) {
+// getKeysAtomically reads keys at one revision, for a write that follows. A missing key is nil.
+func getKeysAtomically(ctx context.Context, c *clientv3.Client, keys ...string) ([]*mvccpb.KeyValue, error) {
 	var gets []clientv3.Op
 	for _, key := range keys {
 		gets = append(gets, clientv3.OpGet(key))
@@ -138,10 +138,10 @@ func getAll(ctx context.Context, c *clientv3.Client, keys ...string) ([]*mvccpb.
 	return kvs, nil
 }
 
-// checkFree refuses a target that is driven or has another open run, and a run of another target.
-func (j *Journal) checkFree(ctx context.Context, c *clientv3.Client, l *heldLock, now lockState) error {
+// checkCanAcquire refuses a target that is driven or has another open run, and a run of another target.
+func (j *Journal) checkCanAcquire(ctx context.Context, c *clientv3.Client, l *heldLock, now lockState) error {
 	if now.targetNonce != "" {
-		return contract.DrivenError(l.Target, now.last.Run, now.last.Owner)
+		return contract.LockedByOwnerError(l.Target, now.last.Run, now.last.Owner)
 	}
 	if now.last.Run != "" && now.last.Run != l.Run {
 		open, err := c.Get(ctx, j.keys.openRunKey(now.last.Run))
@@ -151,24 +151,24 @@ func (j *Journal) checkFree(ctx context.Context, c *clientv3.Client, l *heldLock
 		for _, kv := range open.Kvs { // after Remove, another target may have a run with that ID
 			var other storedSummary
 			if decodeValue(kv, &other) != nil || other.Lock == l.Target {
-				return contract.UnfinishedError(l.Target, now.last.Run, now.last.Owner)
+				return contract.UnfinishedRunError(l.Target, now.last.Run, now.last.Owner)
 			}
 		}
 	}
 	if now.headRev != 0 && now.run.Lock != l.Target {
-		return contract.OtherTargetError(l.Run, now.run.Lock, l.Target)
+		return contract.TargetMismatchError(l.Run, now.run.Lock, l.Target)
 	}
 	if now.isRunLocked {
-		return contract.DrivenError("run "+l.Run, l.Run, "")
+		return contract.LockedByOwnerError("run "+l.Run, l.Run, "")
 	}
 	return nil
 }
 
-// lockOps returns the writes that make l the driver.
-func (j *Journal) lockOps(l *heldLock, session clientv3.LeaseID) ([]clientv3.Op, error) {
+// buildLockOps returns the writes that make l the driver.
+func (j *Journal) buildLockOps(l *heldLock, session clientv3.LeaseID) ([]clientv3.Op, error) {
 	last, err := encodeValue(storedTarget{lifecycle.JournalVersion, l.Lease})
 	ops := []clientv3.Op{
-		clientv3.OpPut(j.keys.targetKey(l.Target), last),
+		clientv3.OpPut(j.keys.lastLeaseKey(l.Target), last),
 		clientv3.OpPut(j.keys.targetLockKey(l.Target), l.nonce, clientv3.WithLease(session)),
 		clientv3.OpPut(j.keys.runLockKey(l.Run), l.nonce, clientv3.WithLease(session)),
 	}
@@ -180,8 +180,8 @@ func (j *Journal) lockOps(l *heldLock, session clientv3.LeaseID) ([]clientv3.Op,
 	return append(ops, clientv3.OpPut(j.keys.openRunKey(l.Run), head)), err
 }
 
-// findLock returns the lock of a lease that this process may still hold.
-func (j *Journal) findLock(ctx context.Context, lease lifecycle.Lease) (*heldLock, error) {
+// findHeldLock returns the lock of a lease that this process may still hold.
+func (j *Journal) findHeldLock(ctx context.Context, lease lifecycle.Lease) (*heldLock, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	l := j.held[lease]
@@ -193,7 +193,7 @@ func (j *Journal) findLock(ctx context.Context, lease lifecycle.Lease) (*heldLoc
 
 // CheckLease implements [lifecycle.Journal] with a quorum read.
 func (j *Journal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
-	l, err := j.findLock(ctx, lease)
+	l, err := j.findHeldLock(ctx, lease)
 	if err == nil {
 		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 			asked := time.Now()
@@ -209,7 +209,7 @@ func (j *Journal) CheckLease(ctx context.Context, lease lifecycle.Lease) error {
 			return nil
 		})
 	}
-	return lifecycle.Wrap(err, "etcdjournal.CheckLease", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(err, "etcdjournal.CheckLease", contract.TargetNameIfValid(lease.Target))
 }
 
 // Release unlocks the target, even if ctx is canceled. If etcd does not answer, Release returns nil, and the journal unlocks the target as soon as etcd answers again.
@@ -227,7 +227,7 @@ func (j *Journal) Release(ctx context.Context, lease lifecycle.Lease) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.cfg.Lease)
 	defer cancel()
 	_, _, err := j.commitTxn(ctx, clientv3.OpTxn(nil, []clientv3.Op{
-		deleteLock(l.nonce, j.keys.targetLockKey(l.Target)), deleteLock(l.nonce, j.keys.runLockKey(l.Run)),
+		deleteOwnLockOp(l.nonce, j.keys.targetLockKey(l.Target)), deleteOwnLockOp(l.nonce, j.keys.runLockKey(l.Run)),
 	}, nil))
 	if lifecycle.KindOf(err).Temporary() {
 		return nil

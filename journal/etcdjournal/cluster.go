@@ -34,8 +34,8 @@ func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error
 // defaultQuota is the default of etcd's --quota-backend-bytes.
 const defaultQuota = 2 << 30
 
-// Usage returns the size of one member's database, and its quota, in bytes. etcd before 3.6 does not report its quota, so Usage then returns etcd's default of 2 GiB. While etcd rejects writes because of its quota, Usage returns the sizes together with the error of such a write.
-func (j *Journal) Usage(ctx context.Context) (size, quota int64, err error) {
+// SizeAndQuota returns the size of one member's database, and its quota, in bytes. etcd before 3.6 does not report its quota, so Usage then returns etcd's default of 2 GiB. While etcd rejects writes because of its quota, Usage returns the sizes together with the error of such a write.
+func (j *Journal) SizeAndQuota(ctx context.Context) (size, quota int64, err error) {
 	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		server := etcdserverpb.NewMaintenanceClient(c.ActiveConnection())
 		status, err := server.Status(ctx, &etcdserverpb.StatusRequest{})
@@ -46,7 +46,7 @@ func (j *Journal) Usage(ctx context.Context) (size, quota int64, err error) {
 		active, err := server.Alarm(ctx, &etcdserverpb.AlarmRequest{Action: etcdserverpb.AlarmRequest_GET})
 		for _, alarm := range active.GetAlarms() { // the alarm persists after a defragmentation
 			if alarm.Alarm == etcdserverpb.AlarmType_NOSPACE {
-				return quotaError()
+				return quotaExceededError()
 			}
 		}
 		return err

@@ -20,7 +20,7 @@ func (j *Journal) Find(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunS
 }
 
 func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.RunSummary, error) {
-	if err := contract.CheckQuery(ctx, q); err != nil {
+	if err := contract.ValidateQuery(ctx, q); err != nil {
 		return nil, err
 	}
 	var after lifecycle.RunSummary
@@ -30,7 +30,7 @@ func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.
 			return nil, err
 		}
 		if len(resp.Kvs) == 0 {
-			return nil, contract.NoRunError(q.After)
+			return nil, contract.RunNotFoundError(q.After)
 		}
 		if after = decodeSummary(resp.Kvs[0]); after.Err != nil {
 			return nil, after.Err
@@ -41,7 +41,7 @@ func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.
 		if q.After == "" {
 			return j.scanIndex(ctx, index, "", q.Limit)
 		}
-		return j.scanIndex(ctx, index, orderKey(after)+"\x00", q.Limit)
+		return j.scanIndex(ctx, index, newestFirstSortKey(after)+"\x00", q.Limit)
 	}
 	index := j.keys.targetIndexPrefix(q.Target)
 	if q.Open {
@@ -52,7 +52,7 @@ func (j *Journal) findRuns(ctx context.Context, q lifecycle.Query) ([]lifecycle.
 		return nil, err
 	}
 	heads = slices.DeleteFunc(heads, func(h lifecycle.RunSummary) bool { return !q.Matches(h) })
-	return contract.SelectPage(heads, q, after), nil
+	return contract.SortAndPaginate(heads, q, after), nil
 }
 
 // scanIndex returns the summaries of an index, from the key index+from on. A limit of 0 means all.
@@ -70,7 +70,7 @@ func (j *Journal) scanIndex(ctx context.Context, index, from string, limit int) 
 			}
 			page := decodeSummaries(resp)
 			if index != j.keys.openRunKey("") {
-				if err := j.refreshOpenRuns(ctx, c, page, resp.Header.Revision); err != nil {
+				if err := j.refreshOpenRunSummaries(ctx, c, page, resp.Header.Revision); err != nil {
 					return err
 				}
 			}
@@ -95,8 +95,8 @@ func decodeSummaries(resp *clientv3.GetResponse) []lifecycle.RunSummary {
 	return heads
 }
 
-// refreshOpenRuns replaces the summaries of open runs, because an index has their state at the time of opening.
-func (j *Journal) refreshOpenRuns(ctx context.Context, c *clientv3.Client, heads []lifecycle.RunSummary, revision int64) error {
+// refreshOpenRunSummaries replaces the summaries of open runs, because an index has their state at the time of opening.
+func (j *Journal) refreshOpenRunSummaries(ctx context.Context, c *clientv3.Client, heads []lifecycle.RunSummary, revision int64) error {
 	if !slices.ContainsFunc(heads, func(h lifecycle.RunSummary) bool { return h.State == lifecycle.StateOpen }) {
 		return nil
 	}

@@ -53,7 +53,7 @@ type Config struct {
 // Check returns a [lifecycle.Invalid] error for an invalid configuration, and does no I/O.
 func (c Config) Check() error {
 	isNotHTTP := func(endpoint string) bool { return !strings.HasPrefix(endpoint, "http://") }
-	isNotHTTPS := func(endpoint string) bool { return !etcdconn.IsSecure(endpoint) }
+	isNotHTTPS := func(endpoint string) bool { return !etcdconn.IsHTTPS(endpoint) }
 	switch {
 	case len(c.Endpoints) == 0 || slices.ContainsFunc(c.Endpoints, isNotHTTP) && slices.ContainsFunc(c.Endpoints, isNotHTTPS):
 		return lifecycle.Invalid.Errorf(
@@ -142,7 +142,7 @@ func (j *Journal) ensureClient(ctx context.Context) (*clientv3.Client, error) {
 		if j.client, err = clientv3.New(cfg); err != nil {
 			return nil, lifecycle.Invalid.Errorf("%w", err)
 		}
-		j.background.Go(func() { j.runPeriodically(j.renewSession) })
+		j.background.Go(func() { j.runPeriodically(j.renewEtcdLease) })
 		j.background.Go(func() { j.runPeriodically(j.removeStrayLocks) })
 	}
 	return j.client, nil
@@ -155,13 +155,13 @@ func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err
 	if err := j.cfg.Check(); err != nil {
 		return cfg, err
 	}
-	cfg = etcdconn.NewConfig(j.cfg.Endpoints...)
+	cfg = etcdconn.NewFailFastConfig(j.cfg.Endpoints...)
 	cfg.DialKeepAliveTime, cfg.DialKeepAliveTimeout = 10*time.Second, 5*time.Second
 	// gRPC would wait up to 2 minutes after an outage, and so lose the lease.
 	reconnect := backoff.Config{BaseDelay: j.cfg.Lease / 20, MaxDelay: j.cfg.Lease / 20, Multiplier: 1}
 	cfg.DialOptions = append(cfg.DialOptions,
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: reconnect, MinConnectTimeout: connectTimeout}))
-	if cfg.TLS, err = j.login.TLS(ctx, j.cfg.Endpoints); cfg.TLS == nil {
+	if cfg.TLS, err = j.login.LoadTLSConfig(ctx, j.cfg.Endpoints); cfg.TLS == nil {
 		return cfg, err
 	}
 	var last atomic.Pointer[tls.Certificate]
@@ -169,7 +169,7 @@ func (j *Journal) newClientConfig(ctx context.Context) (cfg clientv3.Config, err
 	cfg.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		ctx, cancel := context.WithTimeout(j.base, connectTimeout/2)
 		defer cancel()
-		if now, err := j.login.TLS(ctx, j.cfg.Endpoints); err == nil {
+		if now, err := j.login.LoadTLSConfig(ctx, j.cfg.Endpoints); err == nil {
 			last.Store(&now.Certificates[0])
 		}
 		return last.Load(), nil
@@ -203,9 +203,9 @@ func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *
 			return ctx.Err()
 		case j.base.Err() != nil:
 			return lifecycle.Invalid.Errorf("the journal is closed")
-		case errors.Is(err, context.DeadlineExceeded) || etcdconn.Code(err) == codes.DeadlineExceeded:
+		case errors.Is(err, context.DeadlineExceeded) || etcdconn.GRPCCode(err) == codes.DeadlineExceeded:
 			limit, err = 2*limit, errors.New("no member answered in time")
-		case !j.isTemporary(err):
+		case !j.isRetryableError(err):
 			return j.classifyError(err)
 		}
 		if time.Now().After(deadline) {
@@ -219,8 +219,8 @@ func (j *Journal) withRetry(ctx context.Context, attempt func(context.Context, *
 	}
 }
 
-// isTemporary reports whether another attempt may succeed.
-func (j *Journal) isTemporary(err error) bool {
+// isRetryableError reports whether another attempt may succeed.
+func (j *Journal) isRetryableError(err error) bool {
 	if errors.As(err, new(*lifecycle.Error)) { // a refusal by this package
 		return false
 	}
@@ -228,14 +228,14 @@ func (j *Journal) isTemporary(err error) bool {
 		return true
 	}
 	// The code Unknown covers errStaleRead, and a proposal that was dropped during an election.
-	return etcdconn.Code(err) == codes.Unknown || lifecycle.KindOf(j.login.ClassifyError(err)).Temporary()
+	return etcdconn.GRPCCode(err) == codes.Unknown || lifecycle.KindOf(j.login.ClassifyError(err)).Temporary()
 }
 
 func (j *Journal) classifyError(err error) error {
 	switch {
 	case errors.Is(err, rpctypes.ErrNoSpace):
-		return quotaError()
-	case errors.Is(err, rpctypes.ErrRequestTooLarge) || etcdconn.Code(err) == codes.ResourceExhausted:
+		return quotaExceededError()
+	case errors.Is(err, rpctypes.ErrRequestTooLarge) || etcdconn.GRPCCode(err) == codes.ResourceExhausted:
 		return lifecycle.Invalid.Errorf("the request is too large for etcd; split the job: %v", err)
 	}
 	return j.login.ClassifyError(err)
@@ -262,13 +262,13 @@ func (j *Journal) commitTxn(ctx context.Context, txn clientv3.Op) (resp *clientv
 		}
 		// Even a write that fails for the quota may have been applied.
 		refusals := []lifecycle.Kind{lifecycle.Invalid, lifecycle.Denied, lifecycle.Unauthenticated}
-		isUncertain = isUncertain || j.isTemporary(err) || !slices.Contains(refusals, lifecycle.KindOf(j.classifyError(err)))
+		isUncertain = isUncertain || j.isRetryableError(err) || !slices.Contains(refusals, lifecycle.KindOf(j.classifyError(err)))
 		return err
 	})
 	return resp, isUncertain, err
 }
 
-func quotaError() error {
+func quotaExceededError() error {
 	return outageError("the quota of etcd is full; compact and defragment it, then run etcdctl alarm disarm")
 }
 

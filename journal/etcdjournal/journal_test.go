@@ -104,7 +104,7 @@ func TestOrderKeySortsNewestFirst(t *testing.T) {
 	var keys []string
 	for _, began := range []time.Time{noon.Add(time.Second), noon.Add(1), noon, time.Unix(-1, 0), {}} {
 		for _, run := range []string{"z", "p1", "p", "a_", "aZ", "a0", "a.", "a-", "a"} {
-			keys = append(keys, orderKey(lifecycle.RunSummary{Run: run, Began: began}))
+			keys = append(keys, newestFirstSortKey(lifecycle.RunSummary{Run: run, Began: began}))
 		}
 	}
 	require.True(t, slices.IsSorted(keys), "%q", keys)

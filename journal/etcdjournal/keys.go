@@ -11,16 +11,18 @@ import (
 // keyspace is the prefix of all keys. The package's documentation lists the keys.
 type keyspace string
 
-func (k keyspace) runPrefix(run string) string        { return string(k) + "run/" + run + "/" }
-func (k keyspace) summaryKey(run string) string       { return k.runPrefix(run) + "head" }
-func (k keyspace) recordPrefix(run string) string     { return k.runPrefix(run) + "record/" }
-func (k keyspace) requestPrefix(run string) string    { return k.runPrefix(run) + "request/" }
-func (k keyspace) livePrefix() string                 { return string(k) + "live/" }
-func (k keyspace) openRunKey(run string) string       { return k.livePrefix() + "open/" + run }
-func (k keyspace) runLockKey(run string) string       { return k.livePrefix() + "run/" + run }
-func (k keyspace) targetLockKey(target string) string { return k.livePrefix() + "target/" + target }
-func (k keyspace) targetKey(target string) string     { return string(k) + "target/" + target }
-func (k keyspace) hostKeysKey(node string) string     { return string(k) + "hostkey/" + node }
+func (k keyspace) runPrefix(run string) string     { return string(k) + "run/" + run + "/" }
+func (k keyspace) summaryKey(run string) string    { return k.runPrefix(run) + "head" }
+func (k keyspace) recordPrefix(run string) string  { return k.runPrefix(run) + "record/" }
+func (k keyspace) requestPrefix(run string) string { return k.runPrefix(run) + "request/" }
+func (k keyspace) locksAndOpenRunsPrefix() string  { return string(k) + "live/" }
+func (k keyspace) openRunKey(run string) string    { return k.locksAndOpenRunsPrefix() + "open/" + run }
+func (k keyspace) runLockKey(run string) string    { return k.locksAndOpenRunsPrefix() + "run/" + run }
+func (k keyspace) targetLockKey(target string) string {
+	return k.locksAndOpenRunsPrefix() + "target/" + target
+}
+func (k keyspace) lastLeaseKey(target string) string { return string(k) + "target/" + target }
+func (k keyspace) hostKeysKey(node string) string    { return string(k) + "hostkey/" + node }
 
 func (k keyspace) recordKey(run string, rev int64) string {
 	return fmt.Sprintf("%s%010d", k.recordPrefix(run), rev)
@@ -36,7 +38,7 @@ func (k keyspace) kindIndexPrefix(kind string) string {
 
 // allSummaryKeys returns the keys that have the summary of a run, except the key of an open run.
 func (k keyspace) allSummaryKeys(h lifecycle.RunSummary) []string {
-	order := orderKey(h)
+	order := newestFirstSortKey(h)
 	keys := []string{k.summaryKey(h.Run), k.targetIndexPrefix(h.Target) + h.Run, k.kindIndexPrefix("") + order}
 	for i := range len(h.Kind) {
 		if h.Kind[i] == '/' || i == len(h.Kind)-1 {
@@ -46,9 +48,9 @@ func (k keyspace) allSummaryKeys(h lifecycle.RunSummary) []string {
 	return keys
 }
 
-// orderKey sorts runs newest first, and then by descending ID. The order is inverted in the key,
+// newestFirstSortKey sorts runs newest first, and then by descending ID. The order is inverted in the key,
 // because etcd reads a whole range to return its last keys.
-func orderKey(h lifecycle.RunSummary) string {
+func newestFirstSortKey(h lifecycle.RunSummary) string {
 	mirrored := strings.Map(func(r rune) rune { return '!' + '~' - r }, h.Run)
 	return fmt.Sprintf("%016x%08x%s~/%s", uint64(1<<62-h.Began.Unix()), 999_999_999-h.Began.Nanosecond(), mirrored, h.Run)
 }

@@ -11,11 +11,11 @@ import (
 
 // Append implements [lifecycle.Journal].
 func (j *Journal) Append(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "etcdjournal.Append", contract.TargetHost(lease.Target))
+	return lifecycle.Wrap(j.appendRecord(ctx, lease, rec), "etcdjournal.Append", contract.TargetNameIfValid(lease.Target))
 }
 
 func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec lifecycle.Record) error {
-	l, err := j.findLock(ctx, lease)
+	l, err := j.findHeldLock(ctx, lease)
 	if err != nil {
 		return err
 	}
@@ -29,14 +29,14 @@ func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec l
 	if err != nil {
 		return err
 	}
-	key, head := j.keys.recordKey(l.Run, rec.Rev), nextSummary(l, rec)
-	ops, err := j.summaryOps(l, head)
+	key, head := j.keys.recordKey(l.Run, rec.Rev), summaryAfterRecord(l, rec)
+	ops, err := j.buildSummaryUpdateOps(l, head)
 	if err != nil {
 		return err
 	}
-	conditions := []clientv3.Cmp{hasNonce(j.keys.targetLockKey(l.Target), l.nonce), keyIsAbsent(key)}
+	conditions := []clientv3.Cmp{cmpValueIsNonce(j.keys.targetLockKey(l.Target), l.nonce), cmpKeyAbsent(key)}
 	if rec.Rev > 1 { // a restored snapshot may have the lock, and lack the last records
-		conditions = append(conditions, keyExists(j.keys.recordKey(l.Run, rec.Rev-1)))
+		conditions = append(conditions, cmpKeyExists(j.keys.recordKey(l.Run, rec.Rev-1)))
 	}
 	resp, isUncertain, err := j.commitTxn(ctx,
 		clientv3.OpTxn(conditions, append(ops, clientv3.OpPut(key, value)), []clientv3.Op{clientv3.OpGet(key)}))
@@ -58,8 +58,8 @@ func (j *Journal) appendRecord(ctx context.Context, lease lifecycle.Lease, rec l
 	return nil
 }
 
-// nextSummary returns the summary of a run after one more record.
-func nextSummary(l *heldLock, rec lifecycle.Record) lifecycle.RunSummary {
+// summaryAfterRecord returns the summary of a run after one more record.
+func summaryAfterRecord(l *heldLock, rec lifecycle.Record) lifecycle.RunSummary {
 	last := contract.Summarize([]lifecycle.Record{rec})
 	head := l.head
 	if rec.Rev == 1 {
@@ -72,8 +72,8 @@ func nextSummary(l *heldLock, rec lifecycle.Record) lifecycle.RunSummary {
 	return head
 }
 
-// summaryOps returns the writes of a run's new summary. While the run stays open, only one key changes.
-func (j *Journal) summaryOps(l *heldLock, head lifecycle.RunSummary) ([]clientv3.Op, error) {
+// buildSummaryUpdateOps returns the writes of a run's new summary. While the run stays open, only one key changes.
+func (j *Journal) buildSummaryUpdateOps(l *heldLock, head lifecycle.RunSummary) ([]clientv3.Op, error) {
 	value, err := encodeValue(storedSummary{lifecycle.JournalVersion, head, l.Target})
 	ops := []clientv3.Op{clientv3.OpDelete(j.keys.openRunKey(l.Run))}
 	if head.State == lifecycle.StateOpen {
@@ -102,7 +102,7 @@ func (j *Journal) readRecords(ctx context.Context, run string) ([]lifecycle.Reco
 		return nil, err
 	}
 	if len(resp.Kvs) == 0 {
-		return nil, contract.NoRunError(run)
+		return nil, contract.RunNotFoundError(run)
 	}
 	recs := make([]lifecycle.Record, len(resp.Kvs))
 	for i, kv := range resp.Kvs {

@@ -14,23 +14,23 @@ import (
 func (j *Journal) Remove(ctx context.Context, h lifecycle.RunSummary) error {
 	err := lifecycle.CheckRunID(h.Run)
 	if err == nil {
-		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemove(ctx, c, h) })
+		err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return j.tryRemoveRun(ctx, c, h) })
 	}
 	return lifecycle.WrapOp(err, "etcdjournal.Remove")
 }
 
-func (j *Journal) tryRemove(ctx context.Context, c *clientv3.Client, h lifecycle.RunSummary) error {
-	kvs, err := getAll(ctx, c, j.keys.summaryKey(h.Run), j.keys.openRunKey(h.Run), j.keys.runLockKey(h.Run))
+func (j *Journal) tryRemoveRun(ctx context.Context, c *clientv3.Client, h lifecycle.RunSummary) error {
+	kvs, err := getKeysAtomically(ctx, c, j.keys.summaryKey(h.Run), j.keys.openRunKey(h.Run), j.keys.runLockKey(h.Run))
 	if err != nil {
 		return err
 	}
 	head, open, runLock := kvs[0], kvs[1], kvs[2]
 	if head == nil {
-		return contract.NoRunError(h.Run)
+		return contract.RunNotFoundError(h.Run)
 	}
 	now := decodeSummary(cmp.Or(open, head))
 	if runLock != nil {
-		return contract.DrivenError("run "+h.Run, h.Run, now.Owner)
+		return contract.LockedByOwnerError("run "+h.Run, h.Run, now.Owner)
 	}
 	if err := cmp.Or(now.Err, contract.CheckRemovable(h, now)); err != nil {
 		return err
@@ -40,7 +40,7 @@ func (j *Journal) tryRemove(ctx context.Context, c *clientv3.Client, h lifecycle
 		ops = append(ops, clientv3.OpDelete(key))
 	}
 	resp, err := c.Txn(ctx).If(
-		clientv3.Compare(clientv3.ModRevision(j.keys.summaryKey(h.Run)), "=", head.ModRevision), keyIsAbsent(j.keys.runLockKey(h.Run)),
+		clientv3.Compare(clientv3.ModRevision(j.keys.summaryKey(h.Run)), "=", head.ModRevision), cmpKeyAbsent(j.keys.runLockKey(h.Run)),
 	).Then(ops...).Commit()
 	if err == nil && !resp.Succeeded {
 		return errStaleRead

@@ -11,9 +11,9 @@ import (
 // The session is the one etcd lease of a process. It ends only when etcd says so: etcd extends all
 // leases when its quorum returns, and concurrency.Session would have given up by then.
 
-// openSession returns the session, and asks for a new one if there is none.
-func (j *Journal) openSession(ctx context.Context, c *clientv3.Client) (clientv3.LeaseID, error) {
-	if id := j.currentSession(); id != 0 {
+// ensureEtcdLease returns the session, and asks for a new one if there is none.
+func (j *Journal) ensureEtcdLease(ctx context.Context, c *clientv3.Client) (clientv3.LeaseID, error) {
+	if id := j.currentEtcdLease(); id != 0 {
 		return id, nil
 	}
 	granted, err := c.Grant(ctx, int64(j.cfg.Lease/time.Second))
@@ -28,13 +28,13 @@ func (j *Journal) openSession(ctx context.Context, c *clientv3.Client) (clientv3
 	return j.session, nil
 }
 
-func (j *Journal) currentSession() clientv3.LeaseID {
+func (j *Journal) currentEtcdLease() clientv3.LeaseID {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.session
 }
 
-func (j *Journal) invalidateSession(id clientv3.LeaseID) {
+func (j *Journal) forgetEtcdLease(id clientv3.LeaseID) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.session == id {
@@ -52,7 +52,7 @@ func (j *Journal) runPeriodically(task func(context.Context, *clientv3.Client, c
 			return
 		case <-ticker.C:
 		}
-		if id := j.currentSession(); id != 0 {
+		if id := j.currentEtcdLease(); id != 0 {
 			ctx, cancel := context.WithTimeout(j.base, j.cfg.Lease)
 			_ = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error { return task(ctx, c, id) })
 			cancel()
@@ -60,8 +60,8 @@ func (j *Journal) runPeriodically(task func(context.Context, *clientv3.Client, c
 	}
 }
 
-// renewSession does not use KeepAliveOnce, which retries without a pause while there is no leader.
-func (j *Journal) renewSession(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
+// renewEtcdLease does not use KeepAliveOnce, which retries without a pause while there is no leader.
+func (j *Journal) renewEtcdLease(ctx context.Context, c *clientv3.Client, id clientv3.LeaseID) error {
 	stream, err := etcdserverpb.NewLeaseClient(c.ActiveConnection()).LeaseKeepAlive(ctx)
 	if err != nil {
 		return err
@@ -69,7 +69,7 @@ func (j *Journal) renewSession(ctx context.Context, c *clientv3.Client, id clien
 	_ = stream.Send(&etcdserverpb.LeaseKeepAliveRequest{ID: int64(id)}) // Recv returns the cause of a failure
 	renewed, err := stream.Recv()
 	if err == nil && renewed.TTL <= 0 {
-		j.invalidateSession(id)
+		j.forgetEtcdLease(id)
 	}
 	return err
 }
@@ -82,8 +82,8 @@ func (j *Journal) removeStrayLocks(ctx context.Context, c *clientv3.Client, id c
 			return err
 		}
 		for _, kv := range locks.Kvs {
-			if nonce := string(kv.Value); kv.Lease == int64(id) && !j.isInUse(nonce) {
-				if _, err := c.Do(ctx, deleteLock(nonce, string(kv.Key))); err != nil {
+			if nonce := string(kv.Value); kv.Lease == int64(id) && !j.isLockNonceInUse(nonce) {
+				if _, err := c.Do(ctx, deleteOwnLockOp(nonce, string(kv.Key))); err != nil {
 					return err
 				}
 			}
@@ -92,25 +92,25 @@ func (j *Journal) removeStrayLocks(ctx context.Context, c *clientv3.Client, id c
 	return nil
 }
 
-func (j *Journal) isInUse(nonce string) bool {
+func (j *Journal) isLockNonceInUse(nonce string) bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	return j.nonces[nonce]
 }
 
-func hasNonce(key, nonce string) clientv3.Cmp {
+func cmpValueIsNonce(key, nonce string) clientv3.Cmp {
 	return clientv3.Compare(clientv3.Value(key), "=", nonce)
 }
 
-func keyIsAbsent(key string) clientv3.Cmp {
+func cmpKeyAbsent(key string) clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
 }
 
-func keyExists(key string) clientv3.Cmp {
+func cmpKeyExists(key string) clientv3.Cmp {
 	return clientv3.Compare(clientv3.CreateRevision(key), ">", 0)
 }
 
-// deleteLock deletes a key, unless another driver has it by now.
-func deleteLock(nonce, key string) clientv3.Op {
-	return clientv3.OpTxn([]clientv3.Cmp{hasNonce(key, nonce)}, []clientv3.Op{clientv3.OpDelete(key)}, nil)
+// deleteOwnLockOp deletes a key, unless another driver has it by now.
+func deleteOwnLockOp(nonce, key string) clientv3.Op {
+	return clientv3.OpTxn([]clientv3.Cmp{cmpValueIsNonce(key, nonce)}, []clientv3.Op{clientv3.OpDelete(key)}, nil)
 }

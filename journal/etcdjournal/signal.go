@@ -25,12 +25,12 @@ func (j *Journal) appendRequest(ctx context.Context, run string, req lifecycle.R
 	}
 	put := clientv3.OpPut(j.keys.requestPrefix(run)+rand.Text(), value) // a second put keeps the create revision
 	resp, isUncertain, err := j.commitTxn(ctx,
-		clientv3.OpTxn([]clientv3.Cmp{keyExists(j.keys.summaryKey(run))}, []clientv3.Op{put}, nil))
+		clientv3.OpTxn([]clientv3.Cmp{cmpKeyExists(j.keys.summaryKey(run))}, []clientv3.Op{put}, nil))
 	switch {
 	case err != nil && isUncertain:
 		return lifecycle.Unknown.Errorf("the request may have been recorded: %w", err)
 	case err == nil && !resp.Succeeded:
-		return contract.NoRunError(run)
+		return contract.RunNotFoundError(run)
 	}
 	return err
 }

@@ -22,21 +22,21 @@ func (j *Journal) Wait(ctx context.Context, run string, seen int64) (int64, erro
 }
 
 func (j *Journal) waitForChange(ctx context.Context, run string, seen int64) (int64, error) {
-	if err := contract.CheckWait(ctx, run); err != nil {
+	if err := contract.ValidateWaitArgs(ctx, run); err != nil {
 		return 0, err
 	}
 	watching, cancel := context.WithTimeout(clientv3.WithRequireLeader(ctx), j.cfg.Lease)
 	defer cancel()
 	prefix, readVersion := j.keys.runPrefix(run), j.countKeys
 	if run == "" {
-		prefix, readVersion = j.keys.livePrefix(), j.hashKeys
+		prefix, readVersion = j.keys.locksAndOpenRunsPrefix(), j.computeKeysChecksum
 	}
 	for {
 		version, revision, err := readVersion(ctx, prefix)
 		if err != nil || version != seen || watching.Err() != nil {
 			return version, err
 		}
-		if err := j.waitForWrite(watching, prefix, revision); err != nil {
+		if err := j.watchForNextWrite(watching, prefix, revision); err != nil {
 			return 0, err
 		}
 	}
@@ -51,8 +51,8 @@ func (j *Journal) countKeys(ctx context.Context, prefix string) (version, revisi
 	return resp.Count, resp.Header.Revision, nil
 }
 
-// hashKeys returns a checksum of the open runs and their drivers, which serves as their version.
-func (j *Journal) hashKeys(ctx context.Context, prefix string) (version, revision int64, err error) {
+// computeKeysChecksum returns a checksum of the open runs and their drivers, which serves as their version.
+func (j *Journal) computeKeysChecksum(ctx context.Context, prefix string) (version, revision int64, err error) {
 	resp, err := j.getWithRetry(ctx, prefix, clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil {
 		return 0, 0, err
@@ -64,9 +64,9 @@ func (j *Journal) hashKeys(ctx context.Context, prefix string) (version, revisio
 	return int64(sum.Sum32()), resp.Header.Revision, nil
 }
 
-// waitForWrite returns after the first write since revision, or when ctx ends. A watch that fails,
+// watchForNextWrite returns after the first write since revision, or when ctx ends. A watch that fails,
 // for a compaction or a lost leader, counts as a write.
-func (j *Journal) waitForWrite(ctx context.Context, prefix string, revision int64) error {
+func (j *Journal) watchForNextWrite(ctx context.Context, prefix string, revision int64) error {
 	client, err := j.ensureClient(ctx)
 	if err != nil {
 		return err

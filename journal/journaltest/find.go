@@ -15,7 +15,7 @@ func (s *journalSuite) mustFind(j lifecycle.Journal, q lifecycle.Query) []lifecy
 	return heads
 }
 
-func (s *journalSuite) expectRuns(j lifecycle.Journal, q lifecycle.Query, want ...string) {
+func (s *journalSuite) expectFindReturns(j lifecycle.Journal, q lifecycle.Query, want ...string) {
 	s.Helper()
 	var got []string
 	for _, h := range s.mustFind(j, q) {
@@ -41,17 +41,17 @@ func (s *journalSuite) testFindFilters() {
 	s.appendAndExpect(j, s.mustAcquire(j, "t4", "job-ab", alice), planRecordAt(6, "t4", "job/ab"))
 	s.appendAndExpect(j, s.mustAcquire(j, target, "boot", alice), planRecordAt(7, target, "boot"))
 
-	s.expectRuns(other, lifecycle.Query{Target: target}, "boot", "wipe-1")
-	s.expectRuns(other, lifecycle.Query{Target: target, Open: true}, "boot")
-	s.expectRuns(other, lifecycle.Query{Target: target, Kind: "wipe"}, "wipe-1")
-	s.expectRuns(other, lifecycle.Query{Target: "../unknown"})
-	s.expectRuns(other, lifecycle.Query{Open: true}, "boot", "job-ab")
-	s.expectRuns(other, lifecycle.Query{Kind: "wipe"}, "wipe-2", "wipe-1")
-	s.expectRuns(other, lifecycle.Query{Kind: "job"})
-	s.expectRuns(other, lifecycle.Query{Kind: "job/a"}, "job-a")
-	s.expectRuns(other, lifecycle.Query{Kind: "job/"}, "job-ab", "job-a")
-	s.expectRuns(other, lifecycle.Query{Kind: "job/", Open: true}, "job-ab")
-	s.expectRuns(other, lifecycle.Query{Kind: ".."}, "dots")
+	s.expectFindReturns(other, lifecycle.Query{Target: target}, "boot", "wipe-1")
+	s.expectFindReturns(other, lifecycle.Query{Target: target, Open: true}, "boot")
+	s.expectFindReturns(other, lifecycle.Query{Target: target, Kind: "wipe"}, "wipe-1")
+	s.expectFindReturns(other, lifecycle.Query{Target: "../unknown"})
+	s.expectFindReturns(other, lifecycle.Query{Open: true}, "boot", "job-ab")
+	s.expectFindReturns(other, lifecycle.Query{Kind: "wipe"}, "wipe-2", "wipe-1")
+	s.expectFindReturns(other, lifecycle.Query{Kind: "job"})
+	s.expectFindReturns(other, lifecycle.Query{Kind: "job/a"}, "job-a")
+	s.expectFindReturns(other, lifecycle.Query{Kind: "job/"}, "job-ab", "job-a")
+	s.expectFindReturns(other, lifecycle.Query{Kind: "job/", Open: true}, "job-ab")
+	s.expectFindReturns(other, lifecycle.Query{Kind: ".."}, "dots")
 }
 
 func (s *journalSuite) testFindOrdersByEpoch() {
@@ -61,12 +61,12 @@ func (s *journalSuite) testFindOrdersByEpoch() {
 	reader := planRecordAt(3, target, "test")
 	reader.Plan.ReadOnly, reader.Plan.Lock = true, "reader-1"
 	s.writeFinishedRun(j, "reader-1", "reader", reader)
-	s.expectRuns(j, lifecycle.Query{Target: target}, "reader", "second", "first")
-	s.expectRuns(j, lifecycle.Query{Target: target, After: "reader", Limit: 1}, "second")
-	s.expectRuns(j, lifecycle.Query{Target: "reader-1"})
+	s.expectFindReturns(j, lifecycle.Query{Target: target}, "reader", "second", "first")
+	s.expectFindReturns(j, lifecycle.Query{Target: target, After: "reader", Limit: 1}, "second")
+	s.expectFindReturns(j, lifecycle.Query{Target: "reader-1"})
 }
 
-func (s *journalSuite) testFindFollowsState() {
+func (s *journalSuite) testFindReflectsStateChanges() {
 	j, other := s.store.Open(), s.store.Open()
 	open := lifecycle.Query{Open: true}
 	lease := s.mustAcquire(j, target, "r1", alice)
@@ -76,12 +76,12 @@ func (s *journalSuite) testFindFollowsState() {
 	s.expectEqualJSON("an open run", s.mustFind(other, open), []lifecycle.RunSummary{want})
 
 	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
-	s.expectRuns(other, open)
+	s.expectFindReturns(other, open)
 	want.State, want.Rev, want.Owner, want.Ended = lifecycle.StateFailed, 2, "", noon
 	s.expectEqualJSON("an ended run", s.mustFind(other, lifecycle.Query{Target: target}), []lifecycle.RunSummary{want})
 
 	s.appendAndExpect(j, lease, lifecycle.Record{Type: lifecycle.RecordRetry})
-	s.expectRuns(other, open, "r1")
+	s.expectFindReturns(other, open, "r1")
 	s.appendAndExpect(j, lease, newEndRecord(lifecycle.StateFailed))
 	s.requireNoError(j.Release(s.ctx, lease))
 	s.appendAndExpect(j, s.mustAcquire(j, target, "r1", bob), lifecycle.Record{Type: lifecycle.RecordRetry})
@@ -101,13 +101,13 @@ func (s *journalSuite) testFindPagination() {
 	for _, q := range []lifecycle.Query{{}, {Kind: "job/"}, {Open: true}} {
 		q.Limit = 2
 		for _, page := range [][]string{{"r4", "r3"}, {"r2", "r1"}, {"r0"}} {
-			s.expectRuns(j, q, page...)
+			s.expectFindReturns(j, q, page...)
 			q.After = page[len(page)-1]
 		}
-		s.expectRuns(j, q)
+		s.expectFindReturns(j, q)
 	}
 	s.appendAndExpect(j, leases["r2"], newEndRecord(lifecycle.StateDone))
-	s.expectRuns(j, lifecycle.Query{Open: true, After: "r2"}, "r1", "r0")
+	s.expectFindReturns(j, lifecycle.Query{Open: true, After: "r2"}, "r1", "r0")
 	_, err := j.Find(s.ctx, lifecycle.Query{After: "unknown"})
 	s.expectErrorKind(err, lifecycle.NotFound)
 	for _, q := range []lifecycle.Query{{Limit: -1}, {After: "../r1"}} {
@@ -141,7 +141,7 @@ func (s *journalSuite) testRemove() {
 	s.requireNoError(other.Remove(s.ctx, ended))
 	s.expectErrorKind(other.Remove(s.ctx, ended), lifecycle.NotFound)
 	for _, q := range []lifecycle.Query{{}, {Target: target}, {Kind: "test"}} {
-		s.expectRuns(j, q)
+		s.expectFindReturns(j, q)
 	}
 
 	s.writeFinishedRun(j, target, "r1", newPlanRecord(target))

@@ -39,7 +39,7 @@ func Run(run func(name string, f func(TB)), start func(TB) Store) {
 		{"newest run first", (*journalSuite).testNewestRunFirst},
 		{"find by target, kind and state", (*journalSuite).testFindFilters},
 		{"find orders a target by epoch", (*journalSuite).testFindOrdersByEpoch},
-		{"find follows the state of a run", (*journalSuite).testFindFollowsState},
+		{"find follows the state of a run", (*journalSuite).testFindReflectsStateChanges},
 		{"find in pages", (*journalSuite).testFindPagination},
 		{"remove", (*journalSuite).testRemove},
 		{"wait", (*journalSuite).testWait},
@@ -99,7 +99,7 @@ var noon = time.Date(2026, 3, 1, 12, 0, 0, 123456789, time.UTC)
 
 func (s *journalSuite) testEmptyJournal() {
 	j := s.store.Open()
-	s.expectRuns(j, lifecycle.Query{})
+	s.expectFindReturns(j, lifecycle.Query{})
 	_, err := j.Records(s.ctx, "r1")
 	s.expectErrorKind(err, lifecycle.NotFound)
 
@@ -107,14 +107,14 @@ func (s *journalSuite) testEmptyJournal() {
 	s.expectEqualJSON("first epoch", lease, lifecycle.Lease{Target: target, Run: "r1", Owner: alice, Epoch: 1})
 	_, err = j.Records(s.ctx, "r1")
 	s.expectErrorKind(err, lifecycle.NotFound)
-	s.expectRuns(j, lifecycle.Query{})
-	s.expectRuns(j, lifecycle.Query{Open: true})
+	s.expectFindReturns(j, lifecycle.Query{})
+	s.expectFindReturns(j, lifecycle.Query{Open: true})
 }
 
 func (s *journalSuite) testAppendAndRead() {
 	j := s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
-	want := fullRecords()
+	want := recordsWithAllFields()
 	for _, rec := range want {
 		rec.Version, rec.Run, rec.Rev, rec.Epoch = 99, "another", 99, 99 // the journal sets these fields
 		s.requireNoError(j.Append(s.ctx, lease, rec))
@@ -124,12 +124,12 @@ func (s *journalSuite) testAppendAndRead() {
 	}
 	for name, j := range map[string]lifecycle.Journal{"writer": j, "another process": s.store.Open()} {
 		s.expectEqualJSON("records for the "+name, s.mustReadRecords(j, "r1"), want)
-		s.expectRuns(j, lifecycle.Query{}, "r1")
+		s.expectFindReturns(j, lifecycle.Query{}, "r1")
 	}
 }
 
-// fullRecords returns records with every field set, and with text that needs escaping.
-func fullRecords() []lifecycle.Record {
+// recordsWithAllFields returns records with every field set, and with text that needs escaping.
+func recordsWithAllFields() []lifecycle.Record {
 	awkward := "line\nbreak, \"quotes\", <&> ü \u2028 \x00"
 	step := lifecycle.StepRecord{ID: "wipe", Summary: "erase the disks", Effect: lifecycle.OneShot}
 	return []lifecycle.Record{
@@ -175,8 +175,8 @@ func (s *journalSuite) testNewestRunFirst() {
 		rec.Time = noon.Add(time.Duration(i+1) / 2 * time.Hour) // b2 and b1 at the same time
 		s.writeFinishedRun(j, fmt.Sprintf("node-%d", i), run, rec)
 	}
-	s.expectRuns(s.store.Open(), lifecycle.Query{}, "a", "b2", "b1", "c")
-	s.expectRuns(s.store.Open(), lifecycle.Query{Kind: "test"}, "a", "b2", "b1", "c")
+	s.expectFindReturns(s.store.Open(), lifecycle.Query{}, "a", "b2", "b1", "c")
+	s.expectFindReturns(s.store.Open(), lifecycle.Query{Kind: "test"}, "a", "b2", "b1", "c")
 }
 
 func (s *journalSuite) testNameValidation() {
@@ -388,7 +388,7 @@ func (s *journalSuite) testExpiredLease() {
 func (s *journalSuite) testRecordsSurviveReopen() {
 	j := s.store.Open()
 	lease := s.mustAcquire(j, target, "r1", alice)
-	for _, rec := range fullRecords() {
+	for _, rec := range recordsWithAllFields() {
 		s.appendAndExpect(j, lease, rec)
 	}
 	want := s.mustReadRecords(j, "r1")
@@ -585,7 +585,7 @@ func (s *journalSuite) testPrune() {
 	prune(100, "w1-first", "w1-second")
 	_, err := s.store.Open().Records(s.ctx, "w1-first")
 	s.expectErrorKind(err, lifecycle.NotFound)
-	s.expectRuns(s.store.Open(), lifecycle.Query{}, "w1-fourth", "w1-third", "rollout", "w2-failed", "w1-drain")
+	s.expectFindReturns(s.store.Open(), lifecycle.Query{}, "w1-fourth", "w1-third", "rollout", "w2-failed", "w1-drain")
 
 	last := newEndRecord(lifecycle.StateDone)
 	last.Time = day(7)

@@ -63,10 +63,10 @@ var (
 )
 
 // New returns a Client that uses the clientset with its limits and connections, and does no I/O.
-func New(clientset kubernetes.Interface) *Client { return Load(Config{Clientset: clientset}) }
+func New(clientset kubernetes.Interface) *Client { return NewFromConfig(Config{Clientset: clientset}) }
 
-// Load returns a Client for cfg, and does no I/O. With an invalid cfg or kubeconfig file, every call returns Invalid.
-func Load(cfg Config) *Client {
+// NewFromConfig returns a Client for cfg, and does no I/O. With an invalid cfg or kubeconfig file, every call returns Invalid.
+func NewFromConfig(cfg Config) *Client {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = 30 * time.Second
 	}
@@ -79,8 +79,8 @@ func Load(cfg Config) *Client {
 	return &Client{cfg: cfg, slots: make(chan struct{}, cfg.MaxEvictions)}
 }
 
-// Slots limits the evictions that run at the same time: a send takes a slot, a receive frees it.
-func (c *Client) Slots() chan struct{} { return c.slots }
+// EvictionSemaphore limits the evictions that run at the same time: a send takes a slot, a receive frees it.
+func (c *Client) EvictionSemaphore() chan struct{} { return c.slots }
 
 // restClient returns the REST client, and makes it at the first call. After a failure, the next call tries again, because the
 // kubeconfig may have been repaired.

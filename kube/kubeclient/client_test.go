@@ -45,7 +45,7 @@ func (rec *requestRecorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func TestRequests(t *testing.T) {
 	rec := &requestRecorder{}
 	_, cfg := startTestServer(t, rec.ServeHTTP)
-	c := kubeclient.Load(cfg)
+	c := kubeclient.NewFromConfig(cfg)
 	ctx := t.Context()
 	for _, tt := range []struct {
 		name string
@@ -132,7 +132,7 @@ func TestPages(t *testing.T) {
 			item("20", "", "second")
 		}
 	})
-	c := kubeclient.Load(cfg)
+	c := kubeclient.NewFromConfig(cfg)
 	names := func(l kube.PodList) (all []string) {
 		for _, p := range l.Pods {
 			all = append(all, p.Name)
@@ -156,10 +156,10 @@ func TestPages(t *testing.T) {
 func TestInvalid(t *testing.T) {
 	rec := &requestRecorder{}
 	srv, cfg := startTestServer(t, rec.ServeHTTP)
-	good := kubeclient.Load(cfg)
+	good := kubeclient.NewFromConfig(cfg)
 	ctx := t.Context()
 	first := func(cfg kubeclient.Config) func() error {
-		return func() error { _, err := kubeclient.Load(cfg).Node(ctx, "w1"); return err }
+		return func() error { _, err := kubeclient.NewFromConfig(cfg).Node(ctx, "w1"); return err }
 	}
 	broken := func(text string) string {
 		file := filepath.Join(t.TempDir(), "kubeconfig")
@@ -229,7 +229,7 @@ func TestKubeconfig(t *testing.T) {
 	}))
 	t.Cleanup(srv.Close)
 	file := filepath.Join(t.TempDir(), "kubeconfig")
-	current, other := kubeclient.Load(kubeclient.Config{Kubeconfig: file}), kubeclient.Load(kubeclient.Config{Kubeconfig: file, Context: "other"})
+	current, other := kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file}), kubeclient.NewFromConfig(kubeclient.Config{Kubeconfig: file, Context: "other"})
 	require.ErrorIs(t, read(t.Context(), current), lifecycle.Invalid)
 	require.NoError(t, os.WriteFile(file, []byte(kubeconfigFor(srv.URL)), 0o600))
 	require.NoError(t, read(t.Context(), current))
@@ -247,12 +247,12 @@ func TestLimits(t *testing.T) {
 		}
 		return time.Since(began)
 	}
-	require.Less(t, calls(kubeclient.Load(cfg), 300), 50*time.Second, "at client-go's 5 per second: 58 s")
+	require.Less(t, calls(kubeclient.NewFromConfig(cfg), 300), 50*time.Second, "at client-go's 5 per second: 58 s")
 	cfg.Limits = &kubeclient.Limits{QPS: 20, Burst: 1}
-	require.Greater(t, calls(kubeclient.Load(cfg), 11), 400*time.Millisecond)
+	require.Greater(t, calls(kubeclient.NewFromConfig(cfg), 11), 400*time.Millisecond)
 
-	require.Equal(t, 128, cap(kubeclient.New(nil).Slots()))
-	require.Equal(t, 3, cap(kubeclient.Load(kubeclient.Config{MaxEvictions: 3}).Slots()))
+	require.Equal(t, 128, cap(kubeclient.New(nil).EvictionSemaphore()))
+	require.Equal(t, 3, cap(kubeclient.NewFromConfig(kubeclient.Config{MaxEvictions: 3}).EvictionSemaphore()))
 }
 
 // New uses the clientset's connections and credentials.
@@ -295,7 +295,7 @@ func TestCordonManager(t *testing.T) {
 		{"manager":"lifecycle","time":"2026-11-20T09:00:00Z","fieldsV1":{"f:metadata":{"f:annotations":{}}}},
 		{"manager":"kubectl","time":"2026-11-20T10:00:00Z","fieldsV1":{"f:spec":{"f:unschedulable":{}}}},
 		{"manager":"kubelet","time":"2026-11-20T11:00:00Z","fieldsV1":{"f:status":{}}}]}}`))
-	n, err := kubeclient.Load(cfg).Node(t.Context(), "w1")
+	n, err := kubeclient.NewFromConfig(cfg).Node(t.Context(), "w1")
 	require.NoError(t, err)
 	require.Equal(t, "kubectl", n.CordonManager)
 	require.Equal(t, time.Date(2026, 11, 20, 10, 0, 0, 0, time.UTC), n.CordonedAt)

@@ -27,7 +27,7 @@ func runConformanceSuite(t *testing.T, world *fakes.Cluster, c *kubeclient.Clien
 	t.Helper()
 	k := world.Kubernetes()
 	kubetest.Run(t, kubetest.Harness{
-		API: c, Node: "ncn-w001", Object: object, Compact: k.Compact,
+		API: c, Node: "ncn-w001", Object: object, Compact: k.CompactWatchHistory,
 		AddPod:    func(_ context.Context, p kube.Pod) error { k.AddPod(p); return nil },
 		AddBudget: func(_ context.Context, b kube.Budget) error { k.AddBudget(b); return nil },
 	})
@@ -47,7 +47,7 @@ func formatPermission(verb, group, resource string) string {
 func rolePermissions(t *testing.T, n int) (all []string) {
 	t.Helper()
 	var role rbacv1.ClusterRole
-	require.NoError(t, yaml.Unmarshal([]byte(strings.Split(kubeclient.ClusterRole(), "---")[n]), &role))
+	require.NoError(t, yaml.Unmarshal([]byte(strings.Split(kubeclient.ClusterRoleYAML(), "---")[n]), &role))
 	require.Equal(t, "ClusterRole", role.Kind)
 	require.Equal(t, rbacv1.SchemeGroupVersion.String(), role.APIVersion)
 	for _, rule := range role.Rules {
@@ -123,7 +123,7 @@ func runRebuildChecks(t *testing.T, c *kubeclient.Client) {
 		require.NoError(t, err, name)
 		require.True(t, ok, "%s: %s", name, why)
 	}
-	_, err = kube.UnavailableNodes(c)(ctx)
+	_, err = kube.NewOutageLister(c)(ctx)
 	require.NoError(t, err)
 }
 
@@ -135,7 +135,7 @@ func drainAndRemoveNode(t *testing.T, world *fakes.Cluster, c *kubeclient.Client
 	k.AddBudget(kube.Budget{Meta: kube.Meta{Name: "web"}, MinAvailable: "2",
 		Selector: &kube.Selector{MatchLabels: map[string]string{"app": "web"}}})
 	k.AllowBudgetOverride("default")
-	p, err := kube.Predict(ctx, c, "ncn-w002")
+	p, err := kube.PredictDrain(ctx, c, "ncn-w002")
 	require.NoError(t, err)
 	require.True(t, slices.ContainsFunc(p.BlockedPods(), func(f kube.PodForecast) bool { return strings.HasPrefix(f.Pod.Name, "web-") }))
 	m, err := kube.SnapshotNode(ctx, c, "ncn-w002")

@@ -47,7 +47,7 @@ func convertNode(n corev1.Node) kube.Node {
 		}
 	}
 	if n.Spec.Unschedulable {
-		out.CordonManager, out.CordonedAt = cordonManager(n.ManagedFields)
+		out.CordonManager, out.CordonedAt = findCordonFieldManager(n.ManagedFields)
 	}
 	for _, v := range n.Status.VolumesAttached {
 		out.Volumes = append(out.Volumes, string(v.Name))
@@ -63,8 +63,8 @@ func convertNode(n corev1.Node) kube.Node {
 	return out
 }
 
-// cordonManager returns the client that manages spec.unschedulable, and since when. If several do, this module has precedence.
-func cordonManager(fields []metav1.ManagedFieldsEntry) (manager string, since time.Time) {
+// findCordonFieldManager returns the client that manages spec.unschedulable, and since when. If several do, this module has precedence.
+func findCordonFieldManager(fields []metav1.ManagedFieldsEntry) (manager string, since time.Time) {
 	for _, f := range fields {
 		var owned struct {
 			Spec map[string]json.RawMessage `json:"f:spec"`

@@ -24,7 +24,7 @@ func (c *Client) DeleteNode(ctx context.Context, name, uid string) error {
 	}
 	r := request{
 		op: op, host: name, action: "delete node " + name,
-		method: http.MethodDelete, path: p, body: deleteOptions(uid, nil),
+		method: http.MethodDelete, path: p, body: newDeleteOptions(uid, nil),
 	}
 	return c.doRequest(ctx, r, nil)
 }
@@ -39,12 +39,12 @@ func (c *Client) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Durat
 	}
 	r := request{
 		op: op, action: "delete pod " + p.String(),
-		method: http.MethodDelete, path: where, body: deleteOptions(p.UID, grace),
+		method: http.MethodDelete, path: where, body: newDeleteOptions(p.UID, grace),
 	}
 	return c.doRequest(ctx, r, nil)
 }
 
-func deleteOptions(uid string, grace *time.Duration) *metav1.DeleteOptions {
+func newDeleteOptions(uid string, grace *time.Duration) *metav1.DeleteOptions {
 	o := &metav1.DeleteOptions{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "DeleteOptions"}}
 	if uid != "" {
 		id := types.UID(uid)

@@ -2,12 +2,12 @@
 //
 //	api := kubeclient.New(clientset)                                     // use an existing clientset
 //
-//	api := kubeclient.Load(kubeclient.Config{                            // or load a kubeconfig
+//	api := kubeclient.NewFromConfig(kubeclient.Config{                            // or load a kubeconfig
 //		Kubeconfig: "/etc/kubernetes/admin.conf",
 //		Context:    "site",                                              // default: the current context
 //	})
 //
-//	p, err := kube.Predict(ctx, api, "ncn-w001")                         // find blocking pods
+//	p, err := kube.PredictDrain(ctx, api, "ncn-w001")                         // find blocking pods
 //	err = kube.Drain(ctx, api, "ncn-w001", kube.WithTimeout(15*time.Minute))
 //
 // The package works with Kubernetes 1.20 and later.
@@ -41,7 +41,7 @@
 //
 // # RBAC permissions
 //
-// The file clusterrole.yaml, which [ClusterRole] returns, has exactly the permissions that packages kube and kubeclient need.
+// The file clusterrole.yaml, which [ClusterRoleYAML] returns, has exactly the permissions that packages kube and kubeclient need.
 //
 // # Connections
 //

@@ -68,7 +68,7 @@ func TestDrain(t *testing.T) {
 	world, _, c := newTestCluster(t, fakes.Layout{Masters: 1, Workers: 3})
 	world.Kubernetes().AddWorkload(newWorkload("web", 30, repeatString("ncn-w001", 30)...))
 	require.Len(t, podsToEvict(world, "ncn-w001", "default"), 30)
-	p, err := kube.Predict(t.Context(), c, "ncn-w001", testPodsPolicy)
+	p, err := kube.PredictDrain(t.Context(), c, "ncn-w001", testPodsPolicy)
 	require.NoError(t, err)
 	require.Empty(t, p.BlockedPods())
 	require.NoError(t, kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy))
@@ -158,7 +158,7 @@ func TestDrainOverARestart(t *testing.T) {
 	drained := make(chan error, 1)
 	go func() {
 		drained <- kube.Drain(t.Context(), c, "ncn-w001", kube.WithTimeout(time.Minute), testPodsPolicy, kube.WithPollInterval(100*time.Millisecond),
-			kube.WithWorkers(2))
+			kube.WithMaxParallelEvictions(2))
 	}()
 	<-kill
 	s.killConnections()
@@ -311,7 +311,7 @@ func TestDrainOfManyNodesAtOnce(t *testing.T) {
 	t.Logf("%d nodes in %s: at most %d goroutines, %d MiB of heap (client and server)", nodes,
 		time.Since(began).Round(time.Millisecond), peak.goroutines, peak.heap>>20)
 	require.Zero(t, failed.Load())
-	require.Less(t, peak.goroutines, 8*nodes+cap(c.Slots())+200)
+	require.Less(t, peak.goroutines, 8*nodes+cap(c.EvictionSemaphore())+200)
 	require.Less(t, peak.heap>>20, uint64(1024))
 }
 

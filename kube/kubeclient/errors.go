@@ -67,11 +67,11 @@ func (r request) statusError(s metav1.Status) error {
 		return r.errorf(lifecycle.Unavailable, "a webhook does not answer, and nothing was changed: %w", err)
 	case code == http.StatusUnauthorized:
 		return r.errorf(lifecycle.Unauthenticated, "the API server does not accept the credentials; renew them: %w", err)
-	case code == http.StatusForbidden && r.evictedPod != nil && hasCause(s, corev1.NamespaceTerminatingCause):
+	case code == http.StatusForbidden && r.evictedPod != nil && hasStatusCause(s, corev1.NamespaceTerminatingCause):
 		return r.errorf(lifecycle.Unavailable, "the namespace is being deleted; wait until it is gone: %w", err)
 	case code == http.StatusForbidden:
 		return r.errorf(lifecycle.Denied, "grant the rights that ClusterRole lists: %w", err)
-	case code == http.StatusNotFound && !r.mayBeUnserved && hasCause(s, metav1.CauseTypeUnexpectedServerResponse):
+	case code == http.StatusNotFound && !r.mayBeUnserved && hasStatusCause(s, metav1.CauseTypeUnexpectedServerResponse):
 		return r.errorf(lifecycle.Invalid, "%w: %w", errNotAPIServer, err) // not "there is no such pod"
 	case code == http.StatusNotFound:
 		return r.errorf(lifecycle.NotFound, "%w", err)
@@ -100,20 +100,20 @@ func isAuthError(err error) bool {
 		return false
 	}
 	code := s.Status().Code
-	return code == http.StatusUnauthorized || code == http.StatusForbidden && !hasCause(s.Status(), corev1.NamespaceTerminatingCause)
+	return code == http.StatusUnauthorized || code == http.StatusForbidden && !hasStatusCause(s.Status(), corev1.NamespaceTerminatingCause)
 }
 
 func isBlockedByBudget(s metav1.Status) bool {
 	switch s.Code {
 	case http.StatusTooManyRequests:
-		return hasCause(s, policyv1.DisruptionBudgetCause)
+		return hasStatusCause(s, policyv1.DisruptionBudgetCause)
 	case http.StatusInternalServerError:
 		return strings.Contains(s.Message, multipleBudgetsText)
 	}
 	return false
 }
 
-func hasCause(s metav1.Status, cause metav1.CauseType) bool {
+func hasStatusCause(s metav1.Status, cause metav1.CauseType) bool {
 	if s.Details == nil {
 		return false
 	}
@@ -132,7 +132,7 @@ func retryAfter(s metav1.Status) time.Duration {
 	return time.Duration(s.Details.RetryAfterSeconds) * time.Second
 }
 
-func isGone(err error) bool {
+func isHTTPGone(err error) bool {
 	var s apierrors.APIStatus
 	return errors.As(err, &s) && s.Status().Code == http.StatusGone
 }
@@ -140,7 +140,7 @@ func isGone(err error) bool {
 // wrapGoneError adds the version to the error of a watch whose version the server no longer knows.
 func wrapGoneError(err error, version string) error {
 	var e *lifecycle.Error
-	if isGone(err) && errors.As(err, &e) {
+	if isHTTPGone(err) && errors.As(err, &e) {
 		return lifecycle.Errorf(e.Kind, e.Op, e.Host, "%w", &kube.GoneError{Version: version})
 	}
 	return err

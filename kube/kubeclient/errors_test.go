@@ -143,7 +143,7 @@ func TestErrorKinds(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			for name, do := range tt.uses {
 				_, cfg := startTestServer(t, tt.answer)
-				err := do(t.Context(), kubeclient.Load(cfg))
+				err := do(t.Context(), kubeclient.NewFromConfig(cfg))
 				require.Error(t, err, name)
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%s: %v", name, err)
 				require.ErrorContains(t, err, tt.say, name)
@@ -159,7 +159,7 @@ func TestErrorDetails(t *testing.T) {
 	_, cfg := startTestServer(t, statusHandler(429, metav1.StatusReasonTooManyRequests, "needs 8 healthy pods and has 8 currently",
 		statusDetails(policyv1.DisruptionBudgetCause, 60)))
 	began := time.Now()
-	err := evict(t.Context(), kubeclient.Load(cfg))
+	err := evict(t.Context(), kubeclient.NewFromConfig(cfg))
 	var blocked *kube.BlockedError
 	require.ErrorAs(t, err, &blocked)
 	require.Equal(t, &kube.BlockedError{Pod: webPodRef, Message: "needs 8 healthy pods and has 8 currently", RetryAfter: time.Minute}, blocked)
@@ -167,11 +167,11 @@ func TestErrorDetails(t *testing.T) {
 
 	_, cfg = startTestServer(t, statusHandler(410, metav1.StatusReasonExpired, "too old resource version: 5 (9)", nil))
 	var gone *kube.GoneError
-	require.ErrorAs(t, watch(t.Context(), kubeclient.Load(cfg)), &gone)
+	require.ErrorAs(t, watch(t.Context(), kubeclient.NewFromConfig(cfg)), &gone)
 	require.Equal(t, "5", gone.Version)
 
 	var e *lifecycle.Error
-	require.ErrorAs(t, read(t.Context(), kubeclient.Load(cfg)), &e)
+	require.ErrorAs(t, read(t.Context(), kubeclient.NewFromConfig(cfg)), &e)
 	require.Equal(t, "kubeclient.Node", e.Op)
 	require.Equal(t, "w1", e.Host)
 }
@@ -226,7 +226,7 @@ func TestNoAnswer(t *testing.T) {
 				ctx, cancel = context.WithTimeout(ctx, 2*time.Second) // by then it is sent
 				defer cancel()
 			}
-			c := kubeclient.Load(kubeclient.Config{REST: &rest.Config{Host: tt.host, Transport: newTestTransport(t)}, Timeout: tt.timeout})
+			c := kubeclient.NewFromConfig(kubeclient.Config{REST: &rest.Config{Host: tt.host, Transport: newTestTransport(t)}, Timeout: tt.timeout})
 			err := tt.do(ctx, c)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			if tt.end && tt.want == lifecycle.Canceled {
@@ -259,7 +259,7 @@ func TestErrorsHaveNoCredentials(t *testing.T) {
 				{Host: srv.URL, BearerToken: token, Transport: cfg.REST.Transport},
 				{Host: srv.URL, Username: "admin", Password: password, Transport: cfg.REST.Transport},
 			} {
-				err := do(t.Context(), kubeclient.Load(kubeclient.Config{REST: rc}))
+				err := do(t.Context(), kubeclient.NewFromConfig(kubeclient.Config{REST: rc}))
 				require.Error(t, err, name)
 				walkErrorChain(err, func(e error) {
 					require.NotContains(t, e.Error(), token, name)
@@ -295,7 +295,7 @@ func TestServerThatHasJustStarted(t *testing.T) {
 				}
 				textHandler(200, `{"kind":"Something"}`)(w, r)
 			})
-			err := use(t.Context(), kubeclient.Load(cfg))
+			err := use(t.Context(), kubeclient.NewFromConfig(cfg))
 			if name == "watch" { // what is answered is no event
 				require.NotContains(t, []lifecycle.Kind{lifecycle.Denied, lifecycle.Unauthenticated}, lifecycle.KindOf(err))
 				continue
@@ -319,17 +319,17 @@ func TestRetryAfter(t *testing.T) {
 		}
 		textHandler(200, `{"kind":"Node","apiVersion":"v1","metadata":{"name":"w1"}}`)(w, r)
 	})
-	require.NoError(t, read(t.Context(), kubeclient.Load(cfg)))
+	require.NoError(t, read(t.Context(), kubeclient.NewFromConfig(cfg)))
 	require.EqualValues(t, 2, calls.Load())
 
 	calls.Store(0)
-	require.ErrorIs(t, evict(t.Context(), kubeclient.Load(cfg)), lifecycle.Unavailable)
+	require.ErrorIs(t, evict(t.Context(), kubeclient.NewFromConfig(cfg)), lifecycle.Unavailable)
 	require.EqualValues(t, 1, calls.Load())
 
 	calls.Store(0)
 	pause.Store("60")
 	cfg.Timeout = 50 * time.Second
 	began := time.Now()
-	require.ErrorContains(t, read(t.Context(), kubeclient.Load(cfg)), "too busy", "the answer is told when there is no time to wait")
+	require.ErrorContains(t, read(t.Context(), kubeclient.NewFromConfig(cfg)), "too busy", "the answer is told when there is no time to wait")
 	require.Less(t, time.Since(began), 40*time.Second)
 }

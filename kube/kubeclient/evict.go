@@ -30,11 +30,11 @@ func (c *Client) Evict(ctx context.Context, p kube.PodRef, grace *time.Duration)
 	body := &policyv1.Eviction{
 		TypeMeta:      metav1.TypeMeta{APIVersion: form, Kind: "Eviction"},
 		ObjectMeta:    metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
-		DeleteOptions: deleteOptions(p.UID, grace),
+		DeleteOptions: newDeleteOptions(p.UID, grace),
 	}
 	r := request{op: op, action: "evict pod " + p.String(), evictedPod: &p, method: http.MethodPost, path: where, body: body}
 	err = c.doRequest(ctx, r, nil)
-	if form == evictionV1 && isBadRequest(err) && c.prefersBetaEvictions(ctx) {
+	if form == evictionV1 && isBadRequest(err) && c.serverUsesBetaEvictions(ctx) {
 		c.betaEvictions.Store(true) // later servers accept this form too
 		body.APIVersion = evictionV1beta1
 		err = c.doRequest(ctx, r, nil)
@@ -48,8 +48,8 @@ const (
 	evictionV1beta1 = "policy/v1beta1"
 )
 
-// prefersBetaEvictions reports whether the server advertises evictions as policy/v1beta1.
-func (c *Client) prefersBetaEvictions(ctx context.Context) bool {
+// serverUsesBetaEvictions reports whether the server advertises evictions as policy/v1beta1.
+func (c *Client) serverUsesBetaEvictions(ctx context.Context) bool {
 	r := request{op: "kubeclient.Evict", action: "read the resources of the server", method: http.MethodGet, path: "/api/v1"}
 	var served metav1.APIResourceList
 	return c.doRequest(ctx, r, &served) == nil && slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool {

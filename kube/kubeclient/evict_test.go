@@ -33,7 +33,7 @@ func TestKubernetesBeforeV1Policies(t *testing.T) {
 				` handled as a Eviction: no kind \"Eviction\" is registered for version \"policy/v1\" in scheme \"k8s.io/kubernetes/pkg/api/legacyscheme/scheme.go:30\""}`)(w, r)
 		}
 	})
-	c := kubeclient.Load(cfg)
+	c := kubeclient.NewFromConfig(cfg)
 	require.NoError(t, c.Evict(t.Context(), webPodRef, nil))
 	require.NoError(t, c.Evict(t.Context(), webPodRef, nil))
 	const eviction = "POST /api/v1/namespaces/default/pods/web-0/eviction policy/"

@@ -40,10 +40,10 @@ func ExampleNew() {
 }
 
 // Load makes its own client. The first call reads the file and connects.
-func ExampleLoad() {
+func ExampleNewFromConfig() {
 	url, done := startExampleServer()
 	defer done()
-	api := kubeclient.Load(kubeclient.Config{
+	api := kubeclient.NewFromConfig(kubeclient.Config{
 		REST:         &rest.Config{Host: url}, // or Kubeconfig: "/etc/kubernetes/admin.conf", or InCluster: true
 		Timeout:      10 * time.Second,
 		MaxEvictions: 16, // evictions at once, over all drains
@@ -56,7 +56,7 @@ func ExampleLoad() {
 }
 
 // ClusterRole returns the required rights.
-func ExampleClusterRole() {
-	fmt.Println(kubeclient.ClusterRole()[:len("apiVersion: rbac.authorization.k8s.io/v1")]) // | kubectl apply -f -
+func ExampleClusterRoleYAML() {
+	fmt.Println(kubeclient.ClusterRoleYAML()[:len("apiVersion: rbac.authorization.k8s.io/v1")]) // | kubectl apply -f -
 	// Output: apiVersion: rbac.authorization.k8s.io/v1
 }

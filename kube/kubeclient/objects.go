@@ -66,7 +66,7 @@ func (c *Client) DeleteObject(ctx context.Context, q kube.ObjectQuery, uid strin
 	}
 	return c.doRequest(ctx, request{
 		op: op, action: "delete " + q.Resource + " " + q.Namespace + "/" + q.Name,
-		method: http.MethodDelete, path: p, body: deleteOptions(uid, nil),
+		method: http.MethodDelete, path: p, body: newDeleteOptions(uid, nil),
 	}, nil)
 }
 

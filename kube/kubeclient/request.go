@@ -93,7 +93,7 @@ func sleepContext(ctx context.Context, d time.Duration) bool {
 }
 
 func (r request) sendAndReadBody(ctx context.Context, core rest.Interface) ([]byte, error) {
-	body, err := r.openStream(ctx, core)
+	body, err := r.sendWithAuthRetry(ctx, core)
 	if err != nil {
 		return nil, err
 	}
@@ -106,8 +106,8 @@ const maxAuthAttempts = 6
 
 var authRetryDelay = time.Second
 
-// openStream returns the body of a successful response.
-func (r request) openStream(ctx context.Context, core rest.Interface) (io.ReadCloser, error) {
+// sendWithAuthRetry returns the body of a successful response.
+func (r request) sendWithAuthRetry(ctx context.Context, core rest.Interface) (io.ReadCloser, error) {
 	for tries := 1; ; tries++ {
 		body, err := r.sendOnce(ctx, core)
 		if tries == maxAuthAttempts || !isAuthError(err) || !sleepContext(ctx, authRetryDelay) {
@@ -206,7 +206,7 @@ func listAllPages[T any](ctx context.Context, c *Client, r request, paged bool, 
 	for version := ""; ; {
 		var p listPage[T]
 		err := c.doRequest(ctx, r, &p)
-		if err != nil && params["continue"] != "" && isGone(err) {
+		if err != nil && params["continue"] != "" && isHTTPGone(err) {
 			delete(params, "limit")
 			delete(params, "continue")
 			version = ""

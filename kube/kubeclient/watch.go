@@ -48,7 +48,7 @@ func (c *Client) WatchPods(ctx context.Context, q kube.PodQuery, version string,
 	timer := time.AfterFunc(c.cfg.Timeout, func() { cancel(fmt.Errorf("%w (%s)", errNoAnswer, c.cfg.Timeout)) })
 	defer timer.Stop()
 	t := newRequestTrace()
-	body, err := r.openStream(t.attachToContext(bounded), core)
+	body, err := r.sendWithAuthRetry(t.attachToContext(bounded), core)
 	timer.Stop()
 	if err != nil {
 		return wrapGoneError(r.classifyError(ctx, bounded, t, err), version)

@@ -97,7 +97,7 @@ func TestWatchReportsPodChanges(t *testing.T) {
 	}, func(t *testing.T, cfg kubeclient.Config) {
 		var seen []string
 		q := kube.PodQuery{Namespace: "ns", Node: "w1", Labels: "app=x"}
-		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), q, "5", collectPodNames(&seen)), "the server's end is no error")
+		require.NoError(t, kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), q, "5", collectPodNames(&seen)), "the server's end is no error")
 		require.Empty(t, cmp.Diff([]string{"a", "b", "-a"}, seen))
 	})
 }
@@ -117,7 +117,7 @@ func TestWatchErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forEachHTTPVersion(t, scriptedWatchHandler(false, tt.events...), func(t *testing.T, cfg kubeclient.Config) {
 				var seen []string
-				err := kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen))
+				err := kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", collectPodNames(&seen))
 				require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 				require.Equal(t, []string{"a"}, seen)
 				var gone *kube.GoneError
@@ -131,7 +131,7 @@ func TestWatchErrors(t *testing.T) {
 func TestWatchReturnsTheCallersError(t *testing.T) {
 	forEachHTTPVersion(t, scriptedWatchHandler(true, watchEventJSON("ADDED", "a")), func(t *testing.T, cfg kubeclient.Config) {
 		mine := fmt.Errorf("mine: %w", io.EOF)
-		err := kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return mine })
+		err := kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return mine })
 		require.Equal(t, mine, err)
 	})
 }
@@ -146,7 +146,7 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 				var ended time.Time
 				stop := time.AfterFunc(50*time.Millisecond, func() { ended = time.Now(); cancel() })
 				defer stop.Stop()
-				err := kubeclient.Load(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(kube.PodChange) error { return nil })
+				err := kubeclient.NewFromConfig(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(kube.PodChange) error { return nil })
 				require.ErrorIs(t, err, lifecycle.Canceled)
 				require.ErrorIs(t, err, context.Canceled)
 				require.Less(t, time.Since(ended), 30*time.Second)
@@ -157,7 +157,7 @@ func TestWatchEndsWithItsContext(t *testing.T) {
 		forEachHTTPVersion(t, scriptedWatchHandler(true, watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")), func(t *testing.T, cfg kubeclient.Config) {
 			ctx, cancel := context.WithCancel(t.Context())
 			var seen []string
-			err := kubeclient.Load(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(c kube.PodChange) error {
+			err := kubeclient.NewFromConfig(cfg).WatchPods(ctx, kube.PodQuery{}, "5", func(c kube.PodChange) error {
 				cancel()
 				return collectPodNames(&seen)(c)
 			})
@@ -173,7 +173,7 @@ func TestWatchNoticesSilence(t *testing.T) {
 	forEachHTTPVersion(t, scriptedWatchHandler(true), func(t *testing.T, cfg kubeclient.Config) {
 		cfg.WatchIdleTimeout = idle
 		began := time.Now()
-		require.NoError(t, kubeclient.Load(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return nil }))
+		require.NoError(t, kubeclient.NewFromConfig(cfg).WatchPods(t.Context(), kube.PodQuery{}, "5", func(kube.PodChange) error { return nil }))
 		require.GreaterOrEqual(t, time.Since(began), idle)
 	})
 	a, b := watchEventJSON("ADDED", "a"), watchEventJSON("ADDED", "b")
@@ -189,7 +189,7 @@ func TestWatchNoticesSilence(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := kubeclient.Load(kubeclient.Config{REST: &rest.Config{Host: "http://api.test", Transport: tt.stream}, WatchIdleTimeout: idle})
+				c := kubeclient.NewFromConfig(kubeclient.Config{REST: &rest.Config{Host: "http://api.test", Transport: tt.stream}, WatchIdleTimeout: idle})
 				var seen []string
 				began := time.Now()
 				require.NoError(t, c.WatchPods(t.Context(), kube.PodQuery{}, "5", func(change kube.PodChange) error {
@@ -235,7 +235,7 @@ func TestWatchGoroutines(t *testing.T) {
 		arrived.Done()
 		ready(w, r)
 	}, func(t *testing.T, cfg kubeclient.Config) {
-		c := kubeclient.Load(cfg)
+		c := kubeclient.NewFromConfig(cfg)
 		require.NoError(t, read(t.Context(), c)) // else a burst of first calls makes a connection for each
 		ctx, cancel := context.WithCancel(t.Context())
 		before := runtime.NumGoroutine()

@@ -186,7 +186,7 @@ func (s *suite) waitUntil(what string, cond func() bool) {
 	}
 }
 
-func (s *suite) assertKind(what string, err error, kind lifecycle.Kind) {
+func (s *suite) assertErrorKind(what string, err error, kind lifecycle.Kind) {
 	s.Helper()
 	if lifecycle.KindOf(err) != kind {
 		s.Errorf("%s: want an error of kind %q, got %v (%q)", what, kind, err, lifecycle.KindOf(err))
@@ -200,14 +200,14 @@ func (s *suite) assertNoError(what string, err error) {
 	}
 }
 
-// assertBlocked requires that disruption budgets refused the eviction.
-func (s *suite) assertBlocked(err error) *kube.BlockedError {
+// assertEvictionBlocked requires that disruption budgets refused the eviction.
+func (s *suite) assertEvictionBlocked(err error) *kube.BlockedError {
 	s.Helper()
 	var blocked *kube.BlockedError
 	if !errors.As(err, &blocked) {
 		s.Fatalf("Evict: want a BlockedError, got %v", err)
 	}
-	s.assertKind("Evict", err, lifecycle.Precondition)
+	s.assertErrorKind("Evict", err, lifecycle.Precondition)
 	if blocked.Message == "" {
 		s.Errorf("Evict: the BlockedError has no message")
 	}

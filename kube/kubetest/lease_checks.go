@@ -15,15 +15,15 @@ func testCreateAndDeleteObject(s *suite) {
 	}
 	manifest := fmt.Appendf(nil, `{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","metadata":{"name":%q}}`, q.Name)
 	s.assertNoError("CreateObject", s.API.CreateObject(ctx, q, manifest))
-	s.assertKind("CreateObject again", s.API.CreateObject(ctx, q, manifest), lifecycle.Conflict)
-	s.assertKind("DeleteObject without a UID", s.API.DeleteObject(ctx, q, ""), lifecycle.Invalid)
-	s.assertKind("DeleteObject with another UID", s.API.DeleteObject(ctx, q, "another"), lifecycle.Conflict)
+	s.assertErrorKind("CreateObject again", s.API.CreateObject(ctx, q, manifest), lifecycle.Conflict)
+	s.assertErrorKind("DeleteObject without a UID", s.API.DeleteObject(ctx, q, ""), lifecycle.Invalid)
+	s.assertErrorKind("DeleteObject with another UID", s.API.DeleteObject(ctx, q, "another"), lifecycle.Conflict)
 	list, err := s.API.Objects(ctx, q)
 	if err != nil || len(list) != 1 {
 		s.Fatalf("Objects: %v, %v", list, err)
 	}
 	s.assertNoError("DeleteObject", s.API.DeleteObject(ctx, q, list[0].UID))
-	s.assertKind("DeleteObject again", s.API.DeleteObject(ctx, q, list[0].UID), lifecycle.NotFound)
+	s.assertErrorKind("DeleteObject again", s.API.DeleteObject(ctx, q, list[0].UID), lifecycle.NotFound)
 }
 
 func testContestedLock(s *suite) {
@@ -33,20 +33,20 @@ func testContestedLock(s *suite) {
 	var wg sync.WaitGroup
 	for i := range seen {
 		wg.Go(func() {
-			seen[i], errs[i] = kube.Lock(ctx, s.API, name, kube.LockHolder{Owner: fmt.Sprint("run-", i), Node: s.Node})
+			seen[i], errs[i] = kube.TryLock(ctx, s.API, name, kube.LockHolder{Owner: fmt.Sprint("run-", i), Node: s.Node})
 		})
 	}
 	wg.Wait()
 	s.assertNoError("Unlock by another owner", kube.Unlock(ctx, s.API, name, "another"))
-	holder, err := kube.LockedBy(ctx, s.API, name)
-	s.assertNoError("LockedBy", err)
+	holder, err := kube.ReadLockHolder(ctx, s.API, name)
+	s.assertNoError("ReadLockHolder", err)
 	for i, h := range seen {
 		if errs[i] != nil || h != holder || h.Node != s.Node {
 			s.Errorf("Lock: got %v, %v; the holder is %v", h, errs[i], holder)
 		}
 	}
 	s.assertNoError("Unlock", kube.Unlock(ctx, s.API, name, holder.Owner))
-	if h, err := kube.LockedBy(ctx, s.API, name); err != nil || h != (kube.LockHolder{}) {
-		s.Errorf("LockedBy after Unlock: %v, %v", h, err)
+	if h, err := kube.ReadLockHolder(ctx, s.API, name); err != nil || h != (kube.LockHolder{}) {
+		s.Errorf("ReadLockHolder after Unlock: %v, %v", h, err)
 	}
 }

@@ -99,7 +99,7 @@ func testWatchSelector(s *suite) {
 	ctx, cancel := context.WithTimeout(s.Context(), 10*s.PollInterval)
 	defer cancel()
 	err := s.API.WatchPods(ctx, q, from, func(c kube.PodChange) error { s.Errorf("a change of %s elsewhere", c.Pod.Name); return nil })
-	s.assertKind("WatchPods when its time is over", err, lifecycle.Timeout)
+	s.assertErrorKind("WatchPods when its time is over", err, lifecycle.Timeout)
 }
 
 func testWatchReturnsCallerError(s *suite) {
@@ -113,7 +113,7 @@ func testWatchReturnsCallerError(s *suite) {
 	var wg sync.WaitGroup
 	wg.Go(func() { time.Sleep(5 * s.PollInterval); cancel() })
 	err := s.API.WatchPods(ctx, kube.PodQuery{Namespace: "absent"}, from, func(kube.PodChange) error { return nil })
-	s.assertKind("WatchPods", err, lifecycle.Canceled)
+	s.assertErrorKind("WatchPods", err, lifecycle.Canceled)
 	wg.Wait()
 }
 
@@ -139,9 +139,9 @@ func testWrongUIDConflicts(s *suite) {
 	ref := p.Ref()
 	ref.UID = "00000000-0000-0000-0000-000000000000"
 	zero := time.Duration(0)
-	s.assertKind("Evict", s.API.Evict(s.Context(), ref, nil), lifecycle.Conflict)
-	s.assertKind("DeletePod", s.API.DeletePod(s.Context(), ref, &zero), lifecycle.Conflict)
-	s.assertKind("DeleteNode", s.API.DeleteNode(s.Context(), s.Node, ref.UID), lifecycle.Conflict)
+	s.assertErrorKind("Evict", s.API.Evict(s.Context(), ref, nil), lifecycle.Conflict)
+	s.assertErrorKind("DeletePod", s.API.DeletePod(s.Context(), ref, &zero), lifecycle.Conflict)
+	s.assertErrorKind("DeleteNode", s.API.DeleteNode(s.Context(), s.Node, ref.UID), lifecycle.Conflict)
 	if list := s.listPods(s.ownPodsQuery()); len(list.Pods) != 1 || !list.Pods[0].Deleting.IsZero() {
 		s.Errorf("a refused deletion had an effect: %+v", list.Pods)
 	}
@@ -157,7 +157,7 @@ func testEvictPod(s *suite) {
 	if lastChange(seen).Pod.UID != p.UID {
 		s.Errorf("the wrong pod was deleted: %s", formatChanges(seen))
 	}
-	s.assertKind("Evict of a pod that is gone", s.API.Evict(s.Context(), p.Ref(), nil), lifecycle.NotFound)
+	s.assertErrorKind("Evict of a pod that is gone", s.API.Evict(s.Context(), p.Ref(), nil), lifecycle.NotFound)
 }
 
 func testEvictionIsIdempotent(s *suite) {
@@ -180,7 +180,7 @@ func testBudgetBlocksEviction(s *suite) {
 		b, _ := s.findBudget(s.uniqueName("all"))
 		return b.Expected == 1 && b.Healthy == 1 && b.Desired == 1 && b.Allowed == 0 && b.MinAvailable == "1" && b.Selector != nil
 	})
-	if b := s.assertBlocked(s.API.Evict(s.Context(), p.Ref(), nil)); b.Pod.Name != p.Name || b.Pod.Namespace != p.Namespace {
+	if b := s.assertEvictionBlocked(s.API.Evict(s.Context(), p.Ref(), nil)); b.Pod.Name != p.Name || b.Pod.Namespace != p.Namespace {
 		s.Errorf("the BlockedError names %v, want %v", b.Pod, p.Ref())
 	}
 	if list := s.listPods(s.ownPodsQuery()); len(list.Pods) != 1 || !list.Pods[0].Deleting.IsZero() {
@@ -192,7 +192,7 @@ func testOverlappingBudgetsBlock(s *suite) {
 	p := s.createPod("a")
 	s.createBudget("one", kube.Budget{MinAvailable: "0"})
 	s.createBudget("two", kube.Budget{MinAvailable: "0"})
-	_ = s.assertBlocked(s.API.Evict(s.Context(), p.Ref(), nil))
+	_ = s.assertEvictionBlocked(s.API.Evict(s.Context(), p.Ref(), nil))
 }
 
 func testConcurrentEvictionsRespectBudget(s *suite) {

@@ -34,18 +34,18 @@ func testListNodes(s *suite) {
 func testMissingObjectIsNotFound(s *suite) {
 	ctx, absent := s.Context(), kube.PodRef{Namespace: s.Namespace, Name: "absent", UID: "0"}
 	_, err := s.API.Node(ctx, "absent")
-	s.assertKind("Node", err, lifecycle.NotFound)
+	s.assertErrorKind("Node", err, lifecycle.NotFound)
 	cordon := true
 	_, err = s.API.PatchNode(ctx, "absent", kube.NodePatch{Unschedulable: &cordon})
-	s.assertKind("PatchNode", err, lifecycle.NotFound)
-	s.assertKind("DeleteNode", s.API.DeleteNode(ctx, "absent", "0"), lifecycle.NotFound)
-	s.assertKind("Evict", s.API.Evict(ctx, absent, nil), lifecycle.NotFound)
-	s.assertKind("DeletePod", s.API.DeletePod(ctx, absent, nil), lifecycle.NotFound)
+	s.assertErrorKind("PatchNode", err, lifecycle.NotFound)
+	s.assertErrorKind("DeleteNode", s.API.DeleteNode(ctx, "absent", "0"), lifecycle.NotFound)
+	s.assertErrorKind("Evict", s.API.Evict(ctx, absent, nil), lifecycle.NotFound)
+	s.assertErrorKind("DeletePod", s.API.DeletePod(ctx, absent, nil), lifecycle.NotFound)
 	_, err = s.API.Objects(ctx, kube.ObjectQuery{Version: "v1", Resource: "configmaps", Namespace: "default", Name: "absent"})
-	s.assertKind("Objects", err, lifecycle.NotFound)
+	s.assertErrorKind("Objects", err, lifecycle.NotFound)
 	_, err = s.API.Objects(ctx, kube.ObjectQuery{Group: "absent.example.com", Version: "v1", Resource: "things"})
 	if lifecycle.KindOf(err) != lifecycle.Denied { // the answer to a client that may not read everything
-		s.assertKind("Objects of an unknown resource", err, lifecycle.NotFound)
+		s.assertErrorKind("Objects of an unknown resource", err, lifecycle.NotFound)
 	}
 	if list := s.listPods(kube.PodQuery{Namespace: "absent"}); len(list.Pods) != 0 || list.Version == "" {
 		s.Errorf("Pods of a missing namespace: %d pods, version %q; want no pods and a version", len(list.Pods), list.Version)
@@ -56,19 +56,19 @@ func testCanceledContext(s *suite) {
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
 	_, err := s.API.Node(ctx, s.Node)
-	s.assertKind("Node", err, lifecycle.Canceled)
+	s.assertErrorKind("Node", err, lifecycle.Canceled)
 	_, err = s.API.Nodes(ctx)
-	s.assertKind("Nodes", err, lifecycle.Canceled)
+	s.assertErrorKind("Nodes", err, lifecycle.Canceled)
 	_, err = s.API.Pods(ctx, kube.PodQuery{})
-	s.assertKind("Pods", err, lifecycle.Canceled)
+	s.assertErrorKind("Pods", err, lifecycle.Canceled)
 	_, err = s.API.Budgets(ctx, "")
-	s.assertKind("Budgets", err, lifecycle.Canceled)
+	s.assertErrorKind("Budgets", err, lifecycle.Canceled)
 	cordon := true
 	if _, err := s.API.PatchNode(ctx, s.Node, kube.NodePatch{Unschedulable: &cordon}); err == nil || s.getNode().Unschedulable {
 		s.Errorf("PatchNode with a canceled context: %v, cordoned %v", err, s.getNode().Unschedulable)
 	}
 	err = s.API.WatchPods(ctx, kube.PodQuery{}, s.listPods(kube.PodQuery{}).Version, func(kube.PodChange) error { return nil })
-	s.assertKind("WatchPods", err, lifecycle.Canceled)
+	s.assertErrorKind("WatchPods", err, lifecycle.Canceled)
 }
 
 func testPodQueries(s *suite) {
@@ -98,7 +98,7 @@ func testPodQueries(s *suite) {
 		}
 	}
 	_, err := s.API.Pods(s.Context(), kube.PodQuery{Labels: "a=(b"})
-	s.assertKind("Pods with a selector that cannot be read", err, lifecycle.Invalid)
+	s.assertErrorKind("Pods with a selector that cannot be read", err, lifecycle.Invalid)
 }
 
 func testPodFields(s *suite) {
@@ -169,7 +169,7 @@ func testStalePatchConflicts(s *suite) {
 	}
 	s.assertNoError("PatchNode", err)
 	_, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: old.Version, Unschedulable: &yes})
-	s.assertKind("PatchNode with an old version", err, lifecycle.Conflict)
+	s.assertErrorKind("PatchNode with an old version", err, lifecycle.Conflict)
 	if s.getNode().Unschedulable {
 		s.Errorf("a refused patch was applied")
 	}
@@ -182,7 +182,7 @@ func testPatchTaints(s *suite) {
 	mine := kube.Taint{Key: "kubetest.ncnkit.io/" + s.prefix, Value: "x", Effect: "PreferNoSchedule"}
 	taints := append(slices.Clone(n.Taints), mine)
 	_, err := s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Taints: &taints})
-	s.assertKind("PatchNode of taints without a version", err, lifecycle.Invalid)
+	s.assertErrorKind("PatchNode of taints without a version", err, lifecycle.Invalid)
 	n, err = s.API.PatchNode(s.Context(), s.Node, kube.NodePatch{Version: s.getNode().Version, Taints: &taints})
 	s.assertNoError("PatchNode", err)
 	if !slices.Contains(n.Taints, mine) || !slices.Contains(s.getNode().Taints, mine) {
@@ -222,7 +222,7 @@ func testReadObjects(s *suite) {
 	q := s.Object
 	q.Version = "v0absent"
 	_, err = s.API.Objects(s.Context(), q)
-	s.assertKind("Objects of a version that is not served", err, lifecycle.NotFound)
+	s.assertErrorKind("Objects of a version that is not served", err, lifecycle.NotFound)
 }
 
 func testConcurrentCalls(s *suite) {

@@ -21,8 +21,8 @@ func parseBMCCredentialName(name, service string) (string, error) {
 	return xname, nil
 }
 
-// bmcCredential returns the user name and password that a service has for a BMC, or NotFound if either is empty.
-func bmcCredential(service, xname, user, password string) (lifecycle.Credential, error) {
+// newBMCCredential returns the user name and password that a service has for a BMC, or NotFound if either is empty.
+func newBMCCredential(service, xname, user, password string) (lifecycle.Credential, error) {
 	const empty = "<empty>" // SCSD's placeholder for "" (hms-scsd, cmd/scsd/creds.go)
 	if user == "" || password == "" || user == empty || password == empty {
 		return lifecycle.Credential{}, lifecycle.NotFound.Errorf("%s has no user name or no password for %s: store them there", service, xname)

@@ -72,7 +72,7 @@ func (c *Cache) getOrCreateEntry(name string) *cache.Value[lifecycle.Credential]
 		return k
 	}
 	for other, old := range c.entries {
-		if old.IsIdle() {
+		if old.IsEmptyAndIdle() {
 			delete(c.entries, other)
 		}
 	}

@@ -56,7 +56,7 @@ func (c *CFS) getComponent(ctx context.Context, xname string) (services.Componen
 		versions = []int{int(c.detectedVersion.Load())}
 	}
 	for _, version := range versions {
-		comp, err := c.getComponentByVersion(ctx, version, xname)
+		comp, err := c.getComponentViaAPIVersion(ctx, version, xname)
 		if errors.Is(err, errNoRoute) {
 			continue
 		}
@@ -65,10 +65,10 @@ func (c *CFS) getComponent(ctx context.Context, xname string) (services.Componen
 		}
 		return comp, err
 	}
-	return services.Component{}, lifecycle.Invalid.Errorf("no CFS API answers at the gateway (tried version %s): check that CFS is installed, the gateway's URL, and CFSVersion", formatVersions(versions))
+	return services.Component{}, lifecycle.Invalid.Errorf("no CFS API answers at the gateway (tried version %s): check that CFS is installed, the gateway's URL, and CFSVersion", formatCFSVersions(versions))
 }
 
-func formatVersions(versions []int) string {
+func formatCFSVersions(versions []int) string {
 	if len(versions) == 1 {
 		return string(rune('0' + versions[0]))
 	}
@@ -78,7 +78,7 @@ func formatVersions(versions []int) string {
 // errNoRoute means that the service does not know the path. The component may exist.
 var errNoRoute = errors.New("CFS has no such version of its API")
 
-func (c *CFS) getComponentByVersion(ctx context.Context, version int, xname string) (services.Component, error) {
+func (c *CFS) getComponentViaAPIVersion(ctx context.Context, version int, xname string) (services.Component, error) {
 	var answer componentV3
 	var err error
 	if version == 2 {

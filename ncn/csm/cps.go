@@ -44,7 +44,7 @@ func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]services.Proje
 	if len(nodes) > 0 {
 		r.Query = url.Values{"nodes": {strings.Join(nodes, ",")}} // the form that the cray command sends
 	}
-	var answer []workerNode
+	var answer []cpsWorkerEntry
 	if _, err := c.http.Do(ctx, r, &answer); err != nil {
 		return nil, lifecycle.Wrap(err, op, host)
 	}
@@ -52,8 +52,8 @@ func (c *CPS) Projectors(ctx context.Context, nodes ...string) ([]services.Proje
 	return list, lifecycle.Wrap(err, op, host)
 }
 
-// workerNode is one entry of the deployment (CPS API, "WokerNodeData").
-type workerNode struct {
+// cpsWorkerEntry is one entry of the deployment (CPS API, "WokerNodeData").
+type cpsWorkerEntry struct {
 	Node       string `json:"node"`
 	Pod        string `json:"podname"` // "NA", or empty, when there is none
 	Containers []struct {
@@ -62,7 +62,7 @@ type workerNode struct {
 }
 
 // filterProjectors leaves out workers without a pod, and nodes that were not requested.
-func filterProjectors(answer []workerNode, nodes []string) ([]services.Projector, error) {
+func filterProjectors(answer []cpsWorkerEntry, nodes []string) ([]services.Projector, error) {
 	var list []services.Projector
 	for _, w := range answer {
 		if w.Pod == "" || w.Pod == "NA" || len(nodes) > 0 && !slices.Contains(nodes, w.Node) {
@@ -79,7 +79,7 @@ func filterProjectors(answer []workerNode, nodes []string) ([]services.Projector
 
 const stateRunning = "running"
 
-func (w workerNode) podState() string {
+func (w cpsWorkerEntry) podState() string {
 	if len(w.Containers) == 0 {
 		return ""
 	}

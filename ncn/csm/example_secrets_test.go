@@ -25,10 +25,10 @@ func ExampleNewLocks() {
 	var locks power.Locks = csm.NewLocks(csm.Config{Gateway: gw.URL, HTTP: gw.Client()})
 	bmc := power.BMC{Name: "x3000c0s1b0", Host: "ncn-w001-mgmt"}
 
-	lock, err := locks.Locked(context.Background(), bmc)
+	lock, err := locks.LookupLock(context.Background(), bmc)
 	fmt.Println(lock, err)
 	world.LockBMC("ncn-w001", "alice", "firmware update") // cray hsm locks lock create --component-ids x3000c0s1b0
-	lock, err = locks.Locked(context.Background(), bmc)
+	lock, err = locks.LookupLock(context.Background(), bmc)
 	fmt.Println(lock, err)
 	fmt.Println(lock.Remedy)
 	// Output:

@@ -61,8 +61,8 @@ var (
 	onAll     = []lifecycle.Role{lifecycle.Master, lifecycle.Worker, lifecycle.Storage}
 )
 
-// lookupSuite returns the port and the roles of a suite. No goss-server serves the upgrade suites.
-func lookupSuite(name string) (suiteEndpoint, bool) {
+// lookupSuiteEndpoint returns the port and the roles of a suite. No goss-server serves the upgrade suites.
+func lookupSuiteEndpoint(name string) (suiteEndpoint, bool) {
 	s, ok := map[string]suiteEndpoint{
 		"ncn-preflight-tests":    {8994, onAll},
 		"ncn-smoke-tests":        {8995, onAll},
@@ -149,7 +149,7 @@ func (g *Goss) suiteURL(node lifecycle.Node, name string) (string, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return "", err
 	}
-	s, known := lookupSuite(name)
+	s, known := lookupSuiteEndpoint(name)
 	switch {
 	case !known:
 		return "", lifecycle.NotFound.Errorf("no goss server of CSM serves the suite %.100q: name another, or run it over SSH", name)

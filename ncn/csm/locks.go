@@ -42,15 +42,15 @@ func NewLocks(cfg Config) *Locks {
 	}
 }
 
-// Locked returns the combined lock of the BMC and its nodes. The BMC's Name must be its xname. Errors:
+// LookupLock returns the combined lock of the BMC and its nodes. The BMC's Name must be its xname. Errors:
 //
 //   - NotFound: HSM knows neither the BMC nor any of its nodes. In CSM this is common for ncn-m001, whose BMC is on the site's network.
 //   - Invalid: the BMC has no xname, or the service is not HSM.
 //   - Internal: the answer violates the HSM API. A guess could mistake a locked BMC for an unlocked one.
 //   - Unauthenticated, Denied, Unavailable, Canceled, Timeout.
 //   - The errors of Config.DeputyKeys, except NotFound: a reservation without a key belongs to somebody else.
-func (l *Locks) Locked(ctx context.Context, bmc power.BMC) (power.Lock, error) {
-	lock, err := l.queryLock(ctx, bmc)
+func (l *Locks) LookupLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+	lock, err := l.queryHSMLock(ctx, bmc)
 	return lock, lifecycle.Wrap(err, "csm.Locks.Locked", bmc.String())
 }
 
@@ -60,7 +60,7 @@ var bmcXNamePattern = regexp.MustCompile(`^x(0|[1-9][0-9]{0,3})c(0|[1-9][0-9]?)s
 // maxNodesPerBMC is the maximum number of nodes behind one BMC (HPE Cray EX blades).
 const maxNodesPerBMC = 4
 
-func (l *Locks) queryLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
+func (l *Locks) queryHSMLock(ctx context.Context, bmc power.BMC) (power.Lock, error) {
 	if !bmcXNamePattern.MatchString(bmc.Name) { // an empty list of components would mean all components
 		return power.Lock{}, lifecycle.Invalid.Errorf("%.64q is not the xname of a BMC, which HSM requires for locks: set power.BMC.Name to one such as x3000c0s7b0", bmc.Name)
 	}

@@ -81,7 +81,7 @@ func TestLocks(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				lock, err := newTestLocks(tt.answer).Locked(t.Context(), w001bmc)
+				lock, err := newTestLocks(tt.answer).LookupLock(t.Context(), w001bmc)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if tt.phrase != "" {
 					require.ErrorContains(t, err, tt.phrase)
@@ -100,16 +100,16 @@ func TestLocksRequests(t *testing.T) {
 		seen = append(seen, r.Method+" "+r.URL.String()+" "+string(body))
 		_, _ = io.WriteString(w, lockStatusJSON(componentLockJSON("x3000c0s7b0", "nnn", ""), componentLockJSON("x3000c0s7b0n0", "nnn", "")))
 	})})
-	_, err := locks.Locked(t.Context(), w001bmc)
+	_, err := locks.LookupLock(t.Context(), w001bmc)
 	require.NoError(t, err)
 	require.Equal(t, []string{`POST https://gw.test/apis/smd/hsm/v2/locks/status {"ComponentIDs":["x3000c0s7b0","x3000c0s7b0n0","x3000c0s7b0n1","x3000c0s7b0n2","x3000c0s7b0n3"]}`}, seen)
 	for _, name := range []string{"", "10.1.0.7", "ncn-w001", "x3000c0s7b0n0", "X3000C0S7B0", "x3000c0s07b0", "x3000c0s7b00", "x3000c0s7b0\n", "all", "s0", "x99999c0s7b0", " x3000c0s7b0"} {
-		_, err := locks.Locked(t.Context(), power.BMC{Name: name, Host: "10.1.0.7"})
+		_, err := locks.LookupLock(t.Context(), power.BMC{Name: name, Host: "10.1.0.7"})
 		require.Equal(t, lifecycle.Invalid, lifecycle.KindOf(err), name)
 		require.ErrorContains(t, err, "xname")
 	}
 	require.Len(t, seen, 1)
-	_, err = csm.NewLocks(csm.Config{}).Locked(t.Context(), w001bmc)
+	_, err = csm.NewLocks(csm.Config{}).LookupLock(t.Context(), w001bmc)
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -158,7 +158,7 @@ func TestOwnReservations(t *testing.T) {
 					asked = append(asked, string(body))
 					tt.check.writeResponse(w, r)
 				})})
-				lock, err := locks.Locked(t.Context(), w001bmc)
+				lock, err := locks.LookupLock(t.Context(), w001bmc)
 				require.Equal(t, tt.kind, lifecycle.KindOf(err), "%v", err)
 				if tt.asked {
 					require.Contains(t, asked, `{"DeputyKeys":[{"ID":"x3000c0s7b0","Key":"`+dk+`"}]}`)
@@ -185,7 +185,7 @@ func FuzzLocks(f *testing.F) {
 		f.Add(body)
 	}
 	f.Fuzz(func(t *testing.T, body string) {
-		lock, err := newTestLocks(cannedResponse{200, "", body}).Locked(t.Context(), w001bmc)
+		lock, err := newTestLocks(cannedResponse{200, "", body}).LookupLock(t.Context(), w001bmc)
 		if err != nil {
 			require.Contains(t, []lifecycle.Kind{lifecycle.Internal, lifecycle.Invalid, lifecycle.NotFound}, lifecycle.KindOf(err))
 			return

@@ -81,7 +81,7 @@ func (t scsdTargets) credentialFor(xname string) (none lifecycle.Credential, err
 	}
 	switch code := t[0].StatusCode; code {
 	case http.StatusOK:
-		return bmcCredential("SCSD", xname, t[0].Username, t[0].Password)
+		return newBMCCredential("SCSD", xname, t[0].Username, t[0].Password)
 	case http.StatusNotFound:
 		return none, lifecycle.NotFound.Errorf("SCSD has no credentials for %s (StatusCode 404): store them in Vault", xname)
 	default:

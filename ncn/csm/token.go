@@ -52,13 +52,13 @@ func NewTokens(cfg TokensConfig) *Tokens {
 // arrived after the call began. Its errors are Invalid, Unauthenticated (wrong client or secret), Denied, Unavailable, Canceled
 // and Timeout, and those of the credentials.
 func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
-	token, err := t.cached.Get(ctx, fresh, "a token", t.fetchToken)
+	token, err := t.cached.Get(ctx, fresh, "a token", t.requestTokenWithRetry)
 	return token, lifecycle.WrapOp(err, "csm.Tokens.Token")
 }
 
-// fetchToken gets a token. When Keycloak refuses the secret and Credentials is a cache, fetchToken clears the cached secret and tries
+// requestTokenWithRetry gets a token. When Keycloak refuses the secret and Credentials is a cache, fetchToken clears the cached secret and tries
 // once more.
-func (t *Tokens) fetchToken(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
+func (t *Tokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
 	token, end, err = t.requestToken(ctx)
 	if f, ok := t.cfg.Credentials.(lifecycle.Invalidator); ok && lifecycle.KindOf(err) == lifecycle.Unauthenticated {
 		f.Invalidate(t.cfg.Name)

@@ -43,7 +43,7 @@ func NewVault(cfg VaultConfig) *Vault {
 		v.configErr = lifecycle.Invalid.Errorf("VaultConfig.Tokens is nil: set one, such as csm.NewVaultLogin(…)")
 	}
 	open := func(tokens lifecycle.TokenSource) *httpx.Client {
-		return httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: withVaultToken(cfg.HTTP), Tokens: tokens,
+		return httpx.New(httpx.Config{Service: "Vault", URL: joinGatewayURL(cfg.URL, "/v1"), HTTP: clientWithVaultTokenHeader(cfg.HTTP), Tokens: tokens,
 			Timeout: cfg.Timeout, MaxBytes: 1 << 20})
 	}
 	v.http, v.freshTokenHTTP = open(cfg.Tokens), open(freshTokenSource{cfg.Tokens})
@@ -80,7 +80,7 @@ func (v *Vault) lookupCredential(ctx context.Context, name string) (none lifecyc
 	if answer.Data == nil {
 		return none, lifecycle.Invalid.Errorf("Vault answered without data: check that VaultConfig.Path leads to a key-value store of version 1")
 	}
-	return bmcCredential("Vault", xname, answer.Data.Username, answer.Data.Password)
+	return newBMCCredential("Vault", xname, answer.Data.Username, answer.Data.Password)
 }
 
 // freshTokenSource always asks for a new token.
@@ -90,8 +90,8 @@ func (f freshTokenSource) Token(ctx context.Context, _ bool) (lifecycle.Secret, 
 	return f.TokenSource.Token(ctx, true)
 }
 
-// withVaultToken returns a copy of hc that sends a bearer token as Vault's own header.
-func withVaultToken(hc *http.Client) *http.Client {
+// clientWithVaultTokenHeader returns a copy of hc that sends a bearer token as Vault's own header.
+func clientWithVaultTokenHeader(hc *http.Client) *http.Client {
 	var own http.Client
 	if hc != nil {
 		own = *hc
@@ -151,11 +151,11 @@ func NewVaultLogin(cfg VaultLoginConfig) *VaultLogin {
 // arrived after the call began. Kinds: Unauthenticated when Vault refuses the login; Invalid, Unavailable, Canceled, Timeout,
 // and those of the JWT.
 func (l *VaultLogin) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error) {
-	token, err := l.cached.Get(ctx, fresh, "a login to Vault", l.requestToken)
+	token, err := l.cached.Get(ctx, fresh, "a login to Vault", l.logInWithJWT)
 	return token, lifecycle.WrapOp(err, "csm.VaultLogin.Token")
 }
 
-func (l *VaultLogin) requestToken(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
+func (l *VaultLogin) logInWithJWT(ctx context.Context) (none lifecycle.Secret, end time.Time, err error) {
 	if l.cfg.JWT == nil || l.cfg.Role == "" {
 		return none, end, lifecycle.Invalid.Errorf("VaultLoginConfig needs Role and JWT: correct the configuration")
 	}

@@ -13,21 +13,21 @@ import (
 // stablePolls is the number of polling intervals for which a node must stay configured after a boot. Default: a minute.
 const stablePolls = 12
 
-// WaitUntilConfigured waits until CFS is not configuring the node, so that the node may be rebuilt: see [CheckConfigured]. The deadline is
+// WaitUntilCFSIdle waits until CFS is not configuring the node, so that the node may be rebuilt: see [CheckCFSIdle]. The deadline is
 // 15 minutes, or [WithTimeout]. Errors: Invalid (nil cfs, no xname), Precondition (the configuration failed), Timeout, and the
 // errors of cfs.
-func WaitUntilConfigured(ctx context.Context, cfs Configuration, xname string, opts ...Option) error {
-	const op = "services.WaitUntilConfigured"
+func WaitUntilCFSIdle(ctx context.Context, cfs Configuration, xname string, opts ...Option) error {
+	const op = "services.WaitUntilCFSIdle"
 	if err := checkCFSArgs(op, cfs, xname); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(waitUntilConfigured(ctx, cfs, xname, newOptions(opts)), op, xname)
+	return lifecycle.Wrap(waitUntilCFSIdle(ctx, cfs, xname, newOptions(opts)), op, xname)
 }
 
-func waitUntilConfigured(ctx context.Context, cfs Configuration, xname string, o options) error {
-	return waitUntil(ctx, o, "the configuration of "+xname, configurationHint(xname),
+func waitUntilCFSIdle(ctx context.Context, cfs Configuration, xname string, o options) error {
+	return waitUntil(ctx, o, "the configuration of "+xname, cfsTroubleshootingHint(xname),
 		func(ctx context.Context) (bool, string, error) {
-			ok, why, err := checkConfigured(ctx, cfs, xname)
+			ok, why, err := checkCFSIdle(ctx, cfs, xname)
 			if err == nil && !ok {
 				err = lifecycle.SafePoint(ctx) // the wait may take hours
 			}
@@ -35,20 +35,20 @@ func waitUntilConfigured(ctx context.Context, cfs Configuration, xname string, o
 		})
 }
 
-// CheckConfigured reports whether the configuration service (CFS) is idle for a node, and why not. CFS configures a node that has a desired configuration, is enabled, and has the status pending. A failed configuration is a Precondition error, because waiting does not repair it.
+// CheckCFSIdle reports whether the configuration service (CFS) is idle for a node, and why not. CFS configures a node that has a desired configuration, is enabled, and has the status pending. A failed configuration is a Precondition error, because waiting does not repair it.
 //
 // Errors: Invalid (nil cfs, no xname), Precondition, and the errors of cfs.
-func CheckConfigured(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
-	const op = "services.CheckConfigured"
+func CheckCFSIdle(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
+	const op = "services.CheckCFSIdle"
 	if err := checkCFSArgs(op, cfs, xname); err != nil {
 		return false, "", err
 	}
-	ok, why, err = checkConfigured(ctx, cfs, xname)
+	ok, why, err = checkCFSIdle(ctx, cfs, xname)
 	return ok, why, lifecycle.Wrap(err, op, xname)
 }
 
-func checkConfigured(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
-	c, err := findComponent(ctx, cfs, xname)
+func checkCFSIdle(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
+	c, err := findCFSComponent(ctx, cfs, xname)
 	switch {
 	case err != nil:
 		return false, "", err
@@ -74,15 +74,15 @@ func WaitUntilReconfigured(ctx context.Context, cfs Configuration, xname string,
 	if err := checkCFSArgs(op, cfs, xname); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(waitUntilReconfigured(ctx, cfs, xname, newOptions(opts)), op, xname)
+	return lifecycle.Wrap(waitUntilConfiguredAfterBoot(ctx, cfs, xname, newOptions(opts)), op, xname)
 }
 
-func waitUntilReconfigured(ctx context.Context, cfs Configuration, xname string, o options) error {
+func waitUntilConfiguredAfterBoot(ctx context.Context, cfs Configuration, xname string, o options) error {
 	var since time.Time // when the polls began to find the node configured
 	quiet := stablePolls * cmp.Or(o.poll, checkPoll)
-	return waitUntil(ctx, o, "the configuration of "+xname+" after its boot", configurationHint(xname),
+	return waitUntil(ctx, o, "the configuration of "+xname+" after its boot", cfsTroubleshootingHint(xname),
 		func(ctx context.Context) (bool, string, error) {
-			settled, why, err := checkReconfigured(ctx, cfs, xname)
+			settled, why, err := checkConfiguredAfterBoot(ctx, cfs, xname)
 			switch {
 			case err != nil:
 				return false, "", err
@@ -100,8 +100,8 @@ func waitUntilReconfigured(ctx context.Context, cfs Configuration, xname string,
 
 const nothingToConfigure = "there is nothing to configure"
 
-func checkReconfigured(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
-	c, err := findComponent(ctx, cfs, xname)
+func checkConfiguredAfterBoot(ctx context.Context, cfs Configuration, xname string) (ok bool, why string, err error) {
+	c, err := findCFSComponent(ctx, cfs, xname)
 	switch {
 	case err != nil:
 		return false, "", err
@@ -119,8 +119,8 @@ func checkReconfigured(ctx context.Context, cfs Configuration, xname string) (ok
 	return true, "", nil
 }
 
-// findComponent returns nil for a node that the service does not know.
-func findComponent(ctx context.Context, cfs Configuration, xname string) (*Component, error) {
+// findCFSComponent returns nil for a node that the service does not know.
+func findCFSComponent(ctx context.Context, cfs Configuration, xname string) (*Component, error) {
 	c, err := cfs.Component(ctx, xname)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, nil
@@ -132,10 +132,10 @@ func findComponent(ctx context.Context, cfs Configuration, xname string) (*Compo
 }
 
 func newConfigFailedError(xname string, c Component) error {
-	return lifecycle.Precondition.Errorf("configuration %s failed after %d attempts; %s", c.Desired, c.Errors, configurationHint(xname))
+	return lifecycle.Precondition.Errorf("configuration %s failed after %d attempts; %s", c.Desired, c.Errors, cfsTroubleshootingHint(xname))
 }
 
-func configurationHint(xname string) string {
+func cfsTroubleshootingHint(xname string) string {
 	return "see cray cfs components describe " + xname + " and the log of its last session"
 }
 

@@ -49,7 +49,7 @@ func TestConfigured(t *testing.T) {
 				require.ErrorIs(t, err, want.kind)
 				require.ErrorContains(t, err, want.says)
 			}
-			ok, why, err := services.CheckConfigured(t.Context(), s, "x1")
+			ok, why, err := services.CheckCFSIdle(t.Context(), s, "x1")
 			check(tt.before, ok, why, err)
 			ok, why, err = services.ReconfiguredNow(t.Context(), s, "x1")
 			check(tt.after, ok, why, err)
@@ -59,12 +59,12 @@ func TestConfigured(t *testing.T) {
 
 func TestConfiguredRefused(t *testing.T) {
 	for _, err := range []error{
-		services.WaitUntilConfigured(t.Context(), nil, "x1"), services.WaitUntilConfigured(t.Context(), &workerSite{}, ""),
+		services.WaitUntilCFSIdle(t.Context(), nil, "x1"), services.WaitUntilCFSIdle(t.Context(), &workerSite{}, ""),
 		services.WaitUntilReconfigured(t.Context(), nil, "x1"), services.WaitUntilReconfigured(t.Context(), &workerSite{}, ""),
 	} {
 		require.ErrorIs(t, err, lifecycle.Invalid)
 	}
-	_, _, err := services.CheckConfigured(t.Context(), nil, "x1")
+	_, _, err := services.CheckCFSIdle(t.Context(), nil, "x1")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -101,13 +101,13 @@ func TestConfiguredWait(t *testing.T) {
 			return services.Component{Status: services.FullyConfigured, Enabled: true, Desired: "site"}
 		}
 		s := &workerSite{component: func() (services.Component, error) { return now(), nil }}
-		require.NoError(t, services.WaitUntilConfigured(t.Context(), s, "x1"))
+		require.NoError(t, services.WaitUntilCFSIdle(t.Context(), s, "x1"))
 		require.Equal(t, time.Minute, time.Since(start))
 
 		now = func() services.Component {
 			return services.Component{Status: services.Configuring, Enabled: true, Desired: "site"}
 		}
-		err := services.WaitUntilConfigured(t.Context(), s, "x1")
+		err := services.WaitUntilCFSIdle(t.Context(), s, "x1")
 		require.ErrorIs(t, err, lifecycle.Timeout)
 		require.ErrorContains(t, err, "site is pending")
 	})

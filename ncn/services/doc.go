@@ -4,7 +4,7 @@
 //   - [WaitForEtcdPods]: every etcd cluster that runs in pods is complete.
 //   - [WaitForPostgres]: every Postgres cluster has a leader, and little replication lag.
 //   - [MovePostgresLeaders]: no Postgres leader runs on the worker.
-//   - [WaitUntilConfigured]: CFS is not configuring the worker.
+//   - [WaitUntilCFSIdle]: CFS is not configuring the worker.
 //   - [ReadProjections]: records whether the worker projects content.
 //
 // After the rebuild, the services must run on the worker again:

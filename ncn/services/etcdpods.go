@@ -25,7 +25,7 @@ const (
 // errors of api.
 func WaitForEtcdPods(ctx context.Context, api kube.API, opts ...Option) error {
 	const op = "services.WaitForEtcdPods"
-	if err := checkAPIArg(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
 		return err
 	}
 	return lifecycle.WrapOp(waitForEtcdPods(ctx, api, newOptions(opts)), op)
@@ -46,7 +46,7 @@ func waitForEtcdPods(ctx context.Context, api kube.API, o options) error {
 // Errors: Invalid (nil api), and the errors of api.
 func CheckEtcdPods(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
 	const op = "services.CheckEtcdPods"
-	if err := checkAPIArg(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
 		return false, "", err
 	}
 	ok, why, err = checkEtcdPods(ctx, api, newOptions(opts))
@@ -71,18 +71,18 @@ func checkEtcdPods(ctx context.Context, api kube.API, o options) (ok bool, why s
 	members := groupEtcdPods(list.Pods)
 	var bad []string
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		_, faults := countEtcdPods(members[name], exempt)
+		_, faults := countHealthyEtcdPods(members[name], exempt)
 		bad = append(bad, faults...)
 	}
 	for _, c := range clusters {
 		if !strings.HasPrefix(c.Name, "cray-") {
 			continue
 		}
-		size, err := etcdSize(c)
+		size, err := desiredEtcdClusterSize(c)
 		if err != nil {
 			return false, "", err
 		}
-		if n, _ := countEtcdPods(members[c.Name], exempt); n < size {
+		if n, _ := countHealthyEtcdPods(members[c.Name], exempt); n < size {
 			bad = append(bad, fmt.Sprintf("EtcdCluster %s has %d of %d pods running", c.Name, n, size))
 		}
 	}
@@ -108,8 +108,8 @@ func groupEtcdPods(pods []kube.Pod) map[string][]kube.Pod {
 	return groups
 }
 
-// countEtcdPods counts the members of one cluster that run or are exempt, and describes the others.
-func countEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
+// countHealthyEtcdPods counts the members of one cluster that run or are exempt, and describes the others.
+func countHealthyEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []string) {
 	mayLackOne := exempt.out && !slices.ContainsFunc(pods, func(p kube.Pod) bool { return exempt.matchesNode(p.Node) })
 	if mayLackOne {
 		count++
@@ -127,7 +127,7 @@ func countEtcdPods(pods []kube.Pod, exempt exemptNode) (count int, faults []stri
 	return count, faults
 }
 
-func etcdSize(o kube.Object) (int, error) {
+func desiredEtcdClusterSize(o kube.Object) (int, error) {
 	var c struct {
 		Spec struct {
 			Size *int `json:"size"`

@@ -43,9 +43,9 @@ func ExampleWaitForKeyPods() {
 	// Output: <nil>
 }
 
-func ExampleWaitUntilConfigured() {
+func ExampleWaitUntilCFSIdle() {
 	site, _ := newWorkerSite()
-	fmt.Println(services.WaitUntilConfigured(context.Background(), site, "x3000c0s7b0n0"))
+	fmt.Println(services.WaitUntilCFSIdle(context.Background(), site, "x3000c0s7b0n0"))
 	// Output: <nil>
 }
 

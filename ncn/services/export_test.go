@@ -2,13 +2,13 @@ package services
 
 // Exports for tests.
 var (
-	CheckImage      = checkImage
-	ParseImages     = parseImages
-	ReconfiguredNow = checkReconfigured
+	CheckImage      = checkImageReference
+	ParseImages     = parseImageList
+	ReconfiguredNow = checkConfiguredAfterBoot
 )
 
 // PublishedMember is what was understood of a member's status annotation.
 func PublishedMember(text string) (state, role string, location *int64, timeline int64, err error) {
-	s, err := parseMember(text)
+	s, err := parsePatroniStatus(text)
 	return s.State, s.Role, s.Location, s.Timeline, err
 }

@@ -13,30 +13,30 @@ import (
 // [WithTimeout]. Errors: Invalid (nil api, bad name), Timeout (names the pods that have not started), and the errors of api.
 func WaitForKeyPods(ctx context.Context, api kube.API, node string, opts ...Option) error {
 	const op = "services.WaitForKeyPods"
-	if err := checkNodeArgs(op, api == nil, node); err != nil {
+	if err := checkAPIAndNodeName(op, api == nil, node); err != nil {
 		return err
 	}
-	return lifecycle.Wrap(waitForKeyPods(ctx, api, node, newOptions(opts)), op, node)
+	return lifecycle.Wrap(waitForEtcdAndSpeakerPods(ctx, api, node, newOptions(opts)), op, node)
 }
 
-func waitForKeyPods(ctx context.Context, api kube.Pods, node string, o options) error {
+func waitForEtcdAndSpeakerPods(ctx context.Context, api kube.Pods, node string, o options) error {
 	return waitUntil(ctx, o, "the etcd and speaker pods on "+node,
 		"see kubectl get pods -A -o wide --field-selector spec.nodeName="+node,
-		func(ctx context.Context) (bool, string, error) { return checkKeyPods(ctx, api, node) })
+		func(ctx context.Context) (bool, string, error) { return checkEtcdAndSpeakerPods(ctx, api, node) })
 }
 
 // CheckKeyPods reports whether all pods on a node with "etcd" or "speaker" in their names are ready or have succeeded, and why
 // not. A node without such pods passes. Errors: Invalid (nil api, bad name), and the errors of api.
 func CheckKeyPods(ctx context.Context, api kube.API, node string) (ok bool, why string, err error) {
 	const op = "services.CheckKeyPods"
-	if err := checkNodeArgs(op, api == nil, node); err != nil {
+	if err := checkAPIAndNodeName(op, api == nil, node); err != nil {
 		return false, "", err
 	}
-	ok, why, err = checkKeyPods(ctx, api, node)
+	ok, why, err = checkEtcdAndSpeakerPods(ctx, api, node)
 	return ok, why, lifecycle.Wrap(err, op, node)
 }
 
-func checkKeyPods(ctx context.Context, api kube.Pods, node string) (ok bool, why string, err error) {
+func checkEtcdAndSpeakerPods(ctx context.Context, api kube.Pods, node string) (ok bool, why string, err error) {
 	list, err := api.Pods(ctx, kube.PodQuery{Node: node})
 	if err != nil {
 		return false, "", err
@@ -72,14 +72,14 @@ func isPodServing(p kube.Pod) (ok bool, why string) {
 	return true, ""
 }
 
-func checkNodeArgs(op string, missing bool, node string) error {
-	if err := checkAPIArg(op, missing); err != nil {
+func checkAPIAndNodeName(op string, missing bool, node string) error {
+	if err := checkKubeAPINotNil(op, missing); err != nil {
 		return err
 	}
 	return lifecycle.WrapOp(lifecycle.CheckName(node), op)
 }
 
-func checkAPIArg(op string, missing bool) error {
+func checkKubeAPINotNil(op string, missing bool) error {
 	if missing {
 		return lifecycle.OpErrorf(lifecycle.Invalid, op, "the Kubernetes API is nil; give one, such as kubeclient.New(…)")
 	}

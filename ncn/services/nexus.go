@@ -36,7 +36,7 @@ const (
 // Errors: Invalid (nil api, malformed image reference), NotFound (no config map, or no image in it), and the errors of api.
 func NexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 	const op = "services.NexusImages"
-	if err := checkAPIArg(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
 		return nil, err
 	}
 	images, err := readNexusImages(ctx, api)
@@ -61,7 +61,7 @@ func readNexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 	if err := json.Unmarshal(list[0].JSON, &m); err != nil {
 		return nil, fmt.Errorf("config map %s cannot be read: %w", name, err)
 	}
-	images, err := parseImages(m.Data[precacheKey])
+	images, err := parseImageList(m.Data[precacheKey])
 	if err != nil {
 		return nil, fmt.Errorf("config map %s, %s: %w; correct it", name, precacheKey, err)
 	}
@@ -71,14 +71,14 @@ func readNexusImages(ctx context.Context, api kube.Objects) ([]string, error) {
 	return images, nil
 }
 
-func parseImages(text string) ([]string, error) {
+func parseImageList(text string) ([]string, error) {
 	var images []string
 	for line := range strings.Lines(text) {
 		image := strings.TrimSpace(line)
 		if image == "" || strings.HasPrefix(image, "#") || slices.Contains(images, image) {
 			continue
 		}
-		if err := checkImage(image); err != nil {
+		if err := checkImageReference(image); err != nil {
 			return nil, err
 		}
 		images = append(images, image)
@@ -92,7 +92,7 @@ var imageReferencePattern = regexp.MustCompile(`^(?:[A-Za-z0-9](?:[A-Za-z0-9.-]*
 	`(?::[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?` +
 	`(?:@[a-z0-9]+(?:[+._-][a-z0-9]+)*:[A-Za-z0-9=_-]{32,})?$`)
 
-func checkImage(image string) error {
+func checkImageReference(image string) error {
 	if len(image) <= maxReferenceLength && imageReferencePattern.MatchString(image) {
 		return nil
 	}
@@ -115,26 +115,26 @@ func PullImages(ctx context.Context, w Worker, images []string) error {
 	const op = "services.PullImages"
 	err := w.validate(transport{"Exec", w.Exec == nil}, transport{"Inventory", w.Inventory == nil})
 	if err == nil {
-		err = pullImages(ctx, w, images)
+		err = pullImagesOnOtherWorkers(ctx, w, images)
 	}
 	return lifecycle.Wrap(err, op, w.Node.Name)
 }
 
-func pullImages(ctx context.Context, w Worker, images []string) error {
+func pullImagesOnOtherWorkers(ctx context.Context, w Worker, images []string) error {
 	if len(images) == 0 {
 		return lifecycle.Invalid.Errorf("no image is named; name each one")
 	}
 	for _, image := range images {
-		if err := checkImage(image); err != nil {
+		if err := checkImageReference(image); err != nil {
 			return err
 		}
 	}
-	others, err := listOtherWorkers(ctx, w)
+	others, err := listOtherSchedulableWorkers(ctx, w)
 	if err != nil {
 		return err
 	}
-	log := jobscope.Value[pullLog](ctx)
-	if others, err = log.selectMissing(ctx, w, others, images); err != nil {
+	log := jobscope.SharedValue[pullLog](ctx)
+	if others, err = log.workersNeedingPull(ctx, w, others, images); err != nil {
 		return err
 	}
 	workers := make([]lifecycle.Node, len(others))
@@ -164,8 +164,8 @@ func newPullKey(n kube.Node, images []string) pullKey {
 	return pullKey{n.Name, n.UID, n.BootID, strings.Join(images, " ")}
 }
 
-// selectMissing returns the workers that must pull the images before w.Node is drained.
-func (l *pullLog) selectMissing(ctx context.Context, w Worker, workers []kube.Node, images []string) ([]kube.Node, error) {
+// workersNeedingPull returns the workers that must pull the images before w.Node is drained.
+func (l *pullLog) workersNeedingPull(ctx context.Context, w Worker, workers []kube.Node, images []string) ([]kube.Node, error) {
 	missing := slices.DeleteFunc(slices.Clone(workers), func(n kube.Node) bool {
 		_, pulled := l.done.Load(newPullKey(n, images))
 		return pulled
@@ -210,8 +210,8 @@ func pullOnAllNodes(ctx context.Context, exec lifecycle.Runner, nodes []lifecycl
 	return failed
 }
 
-// listOtherWorkers returns the workers that could take Nexus while w.Node is away.
-func listOtherWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
+// listOtherSchedulableWorkers returns the workers that could take Nexus while w.Node is away.
+func listOtherSchedulableWorkers(ctx context.Context, w Worker) ([]kube.Node, error) {
 	nodes, err := w.API.Nodes(ctx)
 	if err != nil {
 		return nil, err

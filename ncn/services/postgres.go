@@ -32,7 +32,7 @@ const (
 // WaitForPostgres waits until every Postgres cluster is healthy: see [CheckPostgres]. The deadline is 15 minutes, or [WithTimeout]. WaitForPostgres restarts nothing. Errors: Invalid (nil api), Timeout (names the unhealthy clusters and the reasons), and the errors of api.
 func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
 	const op = "services.WaitForPostgres"
-	if err := checkAPIArg(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
 		return err
 	}
 	return lifecycle.WrapOp(waitForPostgres(ctx, api, newOptions(opts)), op)
@@ -40,7 +40,7 @@ func WaitForPostgres(ctx context.Context, api kube.API, opts ...Option) error {
 
 func waitForPostgres(ctx context.Context, api kube.API, o options) error {
 	return waitUntil(ctx, o, "the Postgres clusters", "see kubectl get postgresql -A, and patronictl list in a pod of the cluster",
-		func(ctx context.Context) (bool, string, error) { return checkPostgres(ctx, api, o) })
+		func(ctx context.Context) (bool, string, error) { return checkPostgresHealthy(ctx, api, o) })
 }
 
 // CheckPostgres reports whether every Postgres cluster (postgresqls, acid.zalan.do/v1) is healthy, and why not. The check uses
@@ -58,15 +58,15 @@ func waitForPostgres(ctx context.Context, api kube.API, o options) error {
 // and the errors of api. Option: [IgnoreFaultsOf].
 func CheckPostgres(ctx context.Context, api kube.API, opts ...Option) (ok bool, why string, err error) {
 	const op = "services.CheckPostgres"
-	if err := checkAPIArg(op, api == nil); err != nil {
+	if err := checkKubeAPINotNil(op, api == nil); err != nil {
 		return false, "", err
 	}
-	ok, why, err = checkPostgres(ctx, api, newOptions(opts))
+	ok, why, err = checkPostgresHealthy(ctx, api, newOptions(opts))
 	return ok, why, lifecycle.WrapOp(err, op)
 }
 
-func checkPostgres(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
-	clusters, err := listPostgres(ctx, api)
+func checkPostgresHealthy(ctx context.Context, api kube.API, o options) (ok bool, why string, err error) {
+	clusters, err := listPostgresClusters(ctx, api)
 	if err != nil || len(clusters) == 0 {
 		return err == nil, "", err
 	}
@@ -76,14 +76,14 @@ func checkPostgres(ctx context.Context, api kube.API, o options) (ok bool, why s
 	}
 	var bad []string
 	for _, c := range clusters {
-		if why := c.whyUnhealthy(time.Now()); why != "" && !c.isHealthyWithout(exempt, time.Now()) {
+		if why := c.whyUnhealthy(time.Now()); why != "" && !c.isHealthyIgnoringNode(exempt, time.Now()) {
 			bad = append(bad, c.String()+": "+why)
 		}
 	}
 	return len(bad) == 0, joinReasons(bad), nil
 }
 
-func listPostgres(ctx context.Context, api kube.API) ([]pgCluster, error) {
+func listPostgresClusters(ctx context.Context, api kube.API) ([]pgCluster, error) {
 	objects, err := listOptionalObjects(ctx, api, kube.ObjectQuery{Group: "acid.zalan.do", Version: "v1", Resource: "postgresqls"})
 	if err != nil || len(objects) == 0 {
 		return nil, err
@@ -94,7 +94,7 @@ func listPostgres(ctx context.Context, api kube.API) ([]pgCluster, error) {
 	}
 	clusters := make([]pgCluster, len(objects))
 	for i, o := range objects {
-		if clusters[i], err = readPostgres(ctx, api, o, pods.Pods); err != nil {
+		if clusters[i], err = readPostgresCluster(ctx, api, o, pods.Pods); err != nil {
 			return nil, err
 		}
 	}
@@ -132,7 +132,7 @@ type pgStatus struct {
 	Timeline int64  `json:"timeline"`      // 0 while it is not known
 }
 
-func readPostgres(ctx context.Context, api kube.Objects, o kube.Object, pods []kube.Pod) (pgCluster, error) {
+func readPostgresCluster(ctx context.Context, api kube.Objects, o kube.Object, pods []kube.Pod) (pgCluster, error) {
 	var body struct {
 		Spec struct {
 			Instances *int `json:"numberOfInstances"`
@@ -150,19 +150,19 @@ func readPostgres(ctx context.Context, api kube.Objects, o kube.Object, pods []k
 	}
 	for _, p := range pods {
 		if p.Namespace == o.Namespace && p.Labels[spiloCluster] == o.Name && !p.IsFinished() {
-			c.members = append(c.members, readMember(p))
+			c.members = append(c.members, pgMemberFromPod(p))
 		}
 	}
-	record, resource, err := readLeaderRecord(ctx, api, o.Meta)
+	record, resource, err := readPatroniLeaderRecord(ctx, api, o.Meta)
 	c.namespace, c.name = o.Namespace, o.Name
 	c.record, c.labels, c.resource = record.Annotations, record.Labels, resource
 	return c, err
 }
 
-func readMember(p kube.Pod) pgMember {
+func pgMemberFromPod(p kube.Pod) pgMember {
 	m := pgMember{name: p.Name, node: p.Node}
 	m.alive, m.why = isPodServing(p)
-	status, err := parseMember(p.Annotations[patroniStatus])
+	status, err := parsePatroniStatus(p.Annotations[patroniStatus])
 	if err != nil {
 		m.alive, m.why = false, p.Name+": "+err.Error()
 	}
@@ -170,7 +170,7 @@ func readMember(p kube.Pod) pgMember {
 	return m
 }
 
-func parseMember(text string) (pgStatus, error) {
+func parsePatroniStatus(text string) (pgStatus, error) {
 	if text == "" {
 		return pgStatus{}, errors.New("its status annotation is missing")
 	}
@@ -184,8 +184,8 @@ func parseMember(text string) (pgStatus, error) {
 	return s, nil
 }
 
-// readLeaderRecord returns the object in which Patroni records the leader, and its resource, if any.
-func readLeaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta, string, error) {
+// readPatroniLeaderRecord returns the object in which Patroni records the leader, and its resource, if any.
+func readPatroniLeaderRecord(ctx context.Context, api kube.Objects, m kube.Meta) (kube.Meta, string, error) {
 	for _, q := range []kube.ObjectQuery{
 		{Resource: "endpoints", Name: m.Name},
 		{Resource: "configmaps", Name: m.Name + "-leader"},
@@ -228,8 +228,8 @@ func (c pgCluster) whyUnhealthy(now time.Time) string {
 	return c.describeLaggingReplicas(leader)
 }
 
-// isHealthyWithout reports whether the exempt node explains all faults of the cluster.
-func (c pgCluster) isHealthyWithout(exempt exemptNode, now time.Time) bool {
+// isHealthyIgnoringNode reports whether the exempt node explains all faults of the cluster.
+func (c pgCluster) isHealthyIgnoringNode(exempt exemptNode, now time.Time) bool {
 	rest, leader := c, c.recordedLeader()
 	rest.members = slices.DeleteFunc(slices.Clone(c.members), func(m pgMember) bool {
 		return exempt.matchesNode(m.node) && (m.name != leader.name || !m.isRunning())

@@ -46,11 +46,11 @@ func CheckProjected(ctx context.Context, cps Projection, p Projections) (ok bool
 	if err := checkCPSArgs(op, cps, p.Node); err != nil {
 		return false, "", err
 	}
-	ok, why, err = checkProjected(ctx, cps, p)
+	ok, why, err = checkProjectorsRunning(ctx, cps, p)
 	return ok, why, lifecycle.Wrap(err, op, p.Node)
 }
 
-func checkProjected(ctx context.Context, cps Projection, p Projections) (ok bool, why string, err error) {
+func checkProjectorsRunning(ctx context.Context, cps Projection, p Projections) (ok bool, why string, err error) {
 	list, err := listProjectors(ctx, cps, p.Node)
 	if err != nil {
 		return false, "", err

@@ -17,7 +17,7 @@ import (
 // the errors of api.
 func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string, error) {
 	const op = "services.PostgresLeadersOn"
-	if err := cmp.Or(checkAPIArg(op, api == nil), lifecycle.CheckName(node)); err != nil {
+	if err := cmp.Or(checkKubeAPINotNil(op, api == nil), lifecycle.CheckName(node)); err != nil {
 		return nil, err
 	}
 	clusters, nodes, err := listPostgresAndNodes(ctx, api)
@@ -46,11 +46,11 @@ func PostgresLeadersOn(ctx context.Context, api kube.API, node string) ([]string
 // (names the clusters and the reasons), and the errors of the API.
 func MovePostgresLeaders(ctx context.Context, w Worker, opts ...Option) error {
 	const op = "services.MovePostgresLeaders"
-	if err := cmp.Or(checkAPIArg(op, w.API == nil), lifecycle.CheckName(w.Node.Name)); err != nil {
+	if err := cmp.Or(checkKubeAPINotNil(op, w.API == nil), lifecycle.CheckName(w.Node.Name)); err != nil {
 		return err
 	}
 	s := switchover{api: w.API, node: w.Node.Name, requests: map[string]int{}}
-	err := waitUntil(ctx, newOptions(opts), "the Postgres leaders to move", "run patronictl switchover in a pod of the cluster", s.pollSwitchovers)
+	err := waitUntil(ctx, newOptions(opts), "the Postgres leaders to move", "run patronictl switchover in a pod of the cluster", s.requestAndCheckSwitchovers)
 	return lifecycle.Wrap(err, op, w.Node.Name)
 }
 
@@ -61,8 +61,8 @@ type switchover struct {
 	requests map[string]int // number of requests sent, for each cluster that was led from the node
 }
 
-// pollSwitchovers requests the missing switchovers, and reports whether all are complete.
-func (s switchover) pollSwitchovers(ctx context.Context) (bool, string, error) {
+// requestAndCheckSwitchovers requests the missing switchovers, and reports whether all are complete.
+func (s switchover) requestAndCheckSwitchovers(ctx context.Context) (bool, string, error) {
 	clusters, nodes, err := listPostgresAndNodes(ctx, s.api)
 	if err != nil {
 		return false, "", err
@@ -157,7 +157,7 @@ func (c pgCluster) switchoverCandidates(nodes map[string]kube.Node) []pgMember {
 
 // listPostgresAndNodes returns the clusters, and the nodes of their members.
 func listPostgresAndNodes(ctx context.Context, api kube.API) ([]pgCluster, map[string]kube.Node, error) {
-	clusters, err := listPostgres(ctx, api)
+	clusters, err := listPostgresClusters(ctx, api)
 	if err != nil || len(clusters) == 0 {
 		return nil, nil, err
 	}

@@ -40,9 +40,9 @@ func TestChecksPassOnHealthyCluster(t *testing.T) {
 		images, err := services.NexusImages(t.Context(), w.Kube())
 		require.NoError(t, err)
 		for _, name := range []string{"ncn-w002", "ncn-w003"} {
-			require.ElementsMatch(t, images, w.Machine(name).Images())
+			require.ElementsMatch(t, images, w.Machine(name).PulledImages())
 		}
-		require.Empty(t, w.Machine("ncn-w001").Images())
+		require.Empty(t, w.Machine("ncn-w001").PulledImages())
 		require.NoError(t, runPostRebuildChecks(t.Context(), worker, p))
 	})
 }
@@ -63,7 +63,7 @@ func TestEachCheckDetectsItsFault(t *testing.T) {
 		})
 	}
 	cfs := func(c services.Component) func(*testing.T, *fakes.Cluster) {
-		return func(_ *testing.T, w *fakes.Cluster) { w.SetComponent(w.Machine("ncn-w001").XName(), c) }
+		return func(_ *testing.T, w *fakes.Cluster) { w.SetCFSComponent(w.Machine("ncn-w001").XName(), c) }
 	}
 	for name, tt := range map[string]struct {
 		spoil func(*testing.T, *fakes.Cluster)
@@ -77,7 +77,7 @@ func TestEachCheckDetectsItsFault(t *testing.T) {
 		"a registry refuses": {func(t *testing.T, w *fakes.Cluster) {
 			images, err := services.NexusImages(t.Context(), w.Kube())
 			require.NoError(t, err)
-			w.RefuseImage(images[1])
+			w.FailImagePull(images[1])
 		}, "nexus", lifecycle.Internal, "ncn-w003: cannot pull registry.local/csm-docker/busybox:1.34: exit status 1: FATA[0000] pulling image: rpc error: code = NotFound"},
 		"all others cordoned": {func(_ *testing.T, w *fakes.Cluster) {
 			w.Kubernetes().Cordon("ncn-w002", "alice")
@@ -140,8 +140,8 @@ func TestChecksWaitForWorkerAfterPowerLoss(t *testing.T) {
 		require.ErrorContains(t, err, "ncn-w002")
 		images := []string{"registry.local/csm-docker/busybox:1.34"}
 		require.NoError(t, services.PullImages(t.Context(), worker.Worker, images), "it cannot take Nexus, and is passed over")
-		require.Empty(t, w.Machine("ncn-w002").Images())
-		require.Equal(t, images, w.Machine("ncn-w003").Images())
+		require.Empty(t, w.Machine("ncn-w002").PulledImages())
+		require.Equal(t, images, w.Machine("ncn-w003").PulledImages())
 
 		require.NoError(t, w.Power().Do(t.Context(), bmc, power.ActionOn))
 		_, err = runPreRebuildChecks(t.Context(), worker, services.WithTimeout(30*time.Minute))
@@ -155,7 +155,7 @@ func TestChecksAfterRebuild(t *testing.T) {
 	had := services.Projections{Node: "ncn-w001", WasProjector: true}
 	synctest.Test(t, func(t *testing.T) {
 		w, worker := newClusterWorker(t)
-		w.SetProjector("ncn-w001", "")
+		w.SetCPSPodState("ncn-w001", "")
 		require.NoError(t, runPostRebuildChecks(t.Context(), worker, had))
 		ok, why, err := services.CheckProjected(t.Context(), w.CPS(), had)
 		require.NoError(t, err)
@@ -175,7 +175,7 @@ func TestChecksAfterRebuild(t *testing.T) {
 		require.ErrorContains(t, err, speaker.Name+" on ncn-w001 is not ready")
 
 		w.LoseReply(fakes.CPSDeploy.On("ncn-w001"))
-		w.SetProjector("ncn-w001", "")
+		w.SetCPSPodState("ncn-w001", "")
 		require.NoError(t, services.RestoreProjector(t.Context(), w.CPS(), had), "looked, after the answer was lost")
 	})
 }

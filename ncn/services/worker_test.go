@@ -225,7 +225,7 @@ func runPreRebuildChecks(ctx context.Context, w rebuiltWorker, opts ...services.
 			if w.CFS == nil {
 				return nil
 			}
-			return services.WaitUntilConfigured(ctx, w.CFS, w.Node.XName, opts...)
+			return services.WaitUntilCFSIdle(ctx, w.CFS, w.Node.XName, opts...)
 		}},
 		namedCheck{"projections", func() (err error) {
 			p = services.Projections{Node: w.Node.Name}

@@ -25,8 +25,8 @@ type identity struct {
 	agent   net.Conn     // nil without an agent
 }
 
-// close ends the connection to the agent, which its keys need until the handshake is over.
-func (id *identity) close() {
+// closeAgentConn ends the connection to the agent, which its keys need until the handshake is over.
+func (id *identity) closeAgentConn() {
 	if id.agent != nil {
 		_ = id.agent.Close()
 	}
@@ -38,7 +38,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	id.user, id.signers = cmp.Or(r.cfg.User, "root"), slices.Clone(r.cfg.Signers)
 	agentKeys, agentErr := id.listAgentKeys(ctx, r.cfg.AgentSocket)
 	if r.cfg.KeyFile != "" {
-		signer, err := r.readKeyFile(agentKeys)
+		signer, err := r.signerFromKeyFile(agentKeys)
 		if err != nil {
 			return p.errorf(lifecycle.Invalid, "private key %s: %w", r.cfg.KeyFile, errors.Join(err, agentErr))
 		}
@@ -49,7 +49,7 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 		if err != nil {
 			return p.errorf(lifecycle.KindOf(err), "credential %q: %w", r.cfg.Credential, err)
 		}
-		signer, err := r.parseKey([]byte(cred.Password.Reveal()))
+		signer, err := r.parsePrivateKey([]byte(cred.Password.Reveal()))
 		if err != nil {
 			return p.errorf(lifecycle.Invalid, "credential %q: %w", r.cfg.Credential, err)
 		}
@@ -68,11 +68,11 @@ func (r *Runner) loadIdentity(ctx context.Context, p peer, id *identity) error {
 	// Like OpenSSH, ignore an unusable certificate unless it was configured explicitly.
 	switch {
 	case r.cfg.CertificateFile != "":
-		if err := id.addCertificate(r.cfg.CertificateFile); err != nil {
+		if err := id.prependCertificateSigner(r.cfg.CertificateFile); err != nil {
 			return p.errorf(lifecycle.Invalid, "certificate %s: %w", r.cfg.CertificateFile, err)
 		}
 	case r.cfg.KeyFile != "":
-		_ = id.addCertificate(strings.TrimSuffix(r.cfg.KeyFile, ".pub") + "-cert.pub")
+		_ = id.prependCertificateSigner(strings.TrimSuffix(r.cfg.KeyFile, ".pub") + "-cert.pub")
 	}
 	return nil
 }
@@ -85,7 +85,7 @@ func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ss
 	if id.agent, err = (&net.Dialer{}).DialContext(ctx, "unix", socket); err != nil {
 		return nil, fmt.Errorf("the SSH agent cannot be reached: %w", err)
 	}
-	defer context.AfterFunc(ctx, id.close)()
+	defer context.AfterFunc(ctx, id.closeAgentConn)()
 	if keys, err = agent.NewClient(id.agent).Signers(); err != nil {
 		return nil, fmt.Errorf("the SSH agent at %s does not list its keys: %w", socket, err)
 	}
@@ -95,13 +95,13 @@ func (id *identity) listAgentKeys(ctx context.Context, socket string) (keys []ss
 	return keys, nil
 }
 
-// readKeyFile returns a signer for Config.KeyFile. If the file is encrypted, is a public key, or belongs to a hardware token, readKeyFile returns the agent's copy of the key.
-func (r *Runner) readKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
+// signerFromKeyFile returns a signer for Config.KeyFile. If the file is encrypted, is a public key, or belongs to a hardware token, signerFromKeyFile returns the agent's copy of the key.
+func (r *Runner) signerFromKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
 	pem, err := os.ReadFile(r.cfg.KeyFile)
 	if err != nil {
 		return nil, err
 	}
-	signer, err := r.parseKey(pem)
+	signer, err := r.parsePrivateKey(pem)
 	if err == nil {
 		return signer, nil
 	}
@@ -117,8 +117,8 @@ func (r *Runner) readKeyFile(agentKeys []ssh.Signer) (ssh.Signer, error) {
 	return nil, err
 }
 
-// parseKey parses a private key. parseKey does not wrap the parsers' errors, which may quote the key.
-func (r *Runner) parseKey(pem []byte) (ssh.Signer, error) {
+// parsePrivateKey parses a private key. parsePrivateKey does not wrap the parsers' errors, which may quote the key.
+func (r *Runner) parsePrivateKey(pem []byte) (ssh.Signer, error) {
 	signer, err := ssh.ParsePrivateKey(pem)
 	if errors.As(err, new(*ssh.PassphraseMissingError)) {
 		if r.cfg.Passphrase.IsZero() {
@@ -132,8 +132,8 @@ func (r *Runner) parseKey(pem []byte) (ssh.Signer, error) {
 	return signer, nil
 }
 
-// addCertificate offers the user certificate in a file before all keys.
-func (id *identity) addCertificate(path string) error {
+// prependCertificateSigner offers the user certificate in a file before all keys.
+func (id *identity) prependCertificateSigner(path string) error {
 	key, err := readPublicKey(path)
 	if err != nil {
 		return err

@@ -79,8 +79,8 @@ func (c *conn) isClosed() bool {
 	}
 }
 
-// tryAddUser adds a user, and reports false if the connection accepts no more users.
-func (c *conn) tryAddUser() bool {
+// tryAddRef adds a user, and reports false if the connection accepts no more users.
+func (c *conn) tryAddRef() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.retired || c.isClosed() {
@@ -90,7 +90,7 @@ func (c *conn) tryAddUser() bool {
 	return true
 }
 
-func (c *conn) removeUser() {
+func (c *conn) releaseRef() {
 	c.mu.Lock()
 	c.users--
 	last := c.retired && c.users == 0
@@ -116,12 +116,12 @@ func (c *conn) hasKnownHostKey() bool {
 	return c.known
 }
 
-// isTrustedBy reports whether t trusts the connection's host key.
-func (c *conn) isTrustedBy(t *hostKeyVerifier) bool {
+// recheckHostKey reports whether t trusts the connection's host key.
+func (c *conn) recheckHostKey(t *hostKeyVerifier) bool {
 	if t.verifyHostKey(c.key) != nil {
 		return false
 	}
-	if t.isDefault() {
+	if t.isUnset() {
 		c.mu.Lock()
 		c.known = true
 		c.mu.Unlock()
@@ -140,7 +140,7 @@ func (r *Runner) connsForPeer(p peer) *peerConns {
 	return t
 }
 
-// acquireConn returns a connection for one call, and whether the connection is new. The caller must call removeUser on the connection.
+// acquireConn returns a connection for one call, and whether the connection is new. The caller must call releaseRef on the connection.
 func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) (c *conn, fresh bool, err error) {
 	t := r.connsForPeer(p)
 	select {
@@ -152,7 +152,7 @@ func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) 
 	r.mu.Lock()
 	c = t.conn
 	r.mu.Unlock()
-	if c != nil && override.isDefault() && c.hasKnownHostKey() && c.tryAddUser() {
+	if c != nil && override.isUnset() && c.hasKnownHostKey() && c.tryAddRef() {
 		return c, false, nil
 	}
 	tr, err := r.newHostKeyVerifier(ctx, p, override)
@@ -161,7 +161,7 @@ func (r *Runner) acquireConn(ctx context.Context, p peer, override keyOverride) 
 	}
 	if c != nil {
 		// An old connection would not show the key that the host has now.
-		if !override.acceptUnknown && c.isTrustedBy(tr) && c.tryAddUser() {
+		if !override.acceptUnknown && c.recheckHostKey(tr) && c.tryAddRef() {
 			return c, false, nil
 		}
 		r.retireConn(t, c)
@@ -208,8 +208,8 @@ func (r *Runner) dialWithAuthRetry(ctx context.Context, p peer, tr *hostKeyVerif
 	return c, err
 }
 
-// withTimeout returns a context that also ends after Config.Timeout, or when the Runner is closed.
-func (r *Runner) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+// withTimeoutUntilClosed returns a context that also ends after Config.Timeout, or when the Runner is closed.
+func (r *Runner) withTimeoutUntilClosed(ctx context.Context) (context.Context, context.CancelFunc) {
 	limited, cancel := context.WithTimeout(ctx, r.cfg.Timeout)
 	stop := context.AfterFunc(r.base, cancel)
 	return limited, func() { stop(); cancel() }
@@ -217,17 +217,17 @@ func (r *Runner) withTimeout(ctx context.Context) (context.Context, context.Canc
 
 // dialOnce loads the keys and then connects. Each of the two has its own timeout.
 func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*conn, error) {
-	asking, cancel := r.withTimeout(ctx)
+	asking, cancel := r.withTimeoutUntilClosed(ctx)
 	id := &identity{}
-	defer id.close()
+	defer id.closeAgentConn()
 	err := r.loadIdentity(asking, p, id)
 	cancel()
 	if err != nil {
 		return nil, err
 	}
-	dialing, cancel := r.withTimeout(ctx)
+	dialing, cancel := r.withTimeoutUntilClosed(ctx)
 	defer cancel()
-	defer context.AfterFunc(dialing, id.close)() // an agent may wait for the user's confirmation
+	defer context.AfterFunc(dialing, id.closeAgentConn)() // an agent may wait for the user's confirmation
 	transport, err := r.cfg.Dial(dialing, "tcp", p.dialAddress())
 	if err != nil {
 		if ctx.Err() != nil {
@@ -250,7 +250,7 @@ func (r *Runner) dialOnce(ctx context.Context, p peer, tr *hostKeyVerifier) (*co
 
 // performHandshake authenticates both sides, and starts the connection's keep-alives.
 func (r *Runner) performHandshake(ctx context.Context, p peer, tr *hostKeyVerifier, transport net.Conn, id *identity) (*conn, error) {
-	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), closed: make(chan struct{}), known: tr.isDefault()}
+	c := &conn{slots: make(chan struct{}, r.cfg.MaxSessions), closed: make(chan struct{}), known: tr.isUnset()}
 	var refused error
 	checkKey := func(_ string, _ net.Addr, key ssh.PublicKey) error {
 		if c.key == nil {
@@ -272,7 +272,7 @@ func (r *Runner) performHandshake(ctx context.Context, p peer, tr *hostKeyVerifi
 		HostKeyCallback:   checkKey,
 		HostKeyAlgorithms: tr.hostKeyAlgorithms(),
 	}
-	end := &failFastConn{Conn: bufferedConn{transport, bufio.NewReaderSize(transport, streamBuffer)}}
+	end := &closeOnReadErrorConn{Conn: bufferedConn{transport, bufio.NewReaderSize(transport, streamBuffer)}}
 	transport = end
 	stop := context.AfterFunc(ctx, func() { _ = transport.Close() })
 	sc, chans, reqs, err := ssh.NewClientConn(transport, p.dialAddress(), config)
@@ -295,9 +295,9 @@ func (r *Runner) performHandshake(ctx context.Context, p peer, tr *hostKeyVerifi
 	return c, nil
 }
 
-// registerCall registers a call, so that Close waits for the call. The result is false if the Runner is closed. Only calls start
+// trackCallUnlessClosed registers a call, so that Close waits for the call. The result is false if the Runner is closed. Only calls start
 // goroutines.
-func (r *Runner) registerCall() bool {
+func (r *Runner) trackCallUnlessClosed() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -358,15 +358,15 @@ type bufferedConn struct {
 
 func (b bufferedConn) Read(p []byte) (int, error) { return b.in.Read(p) }
 
-// failFastConn is a transport that reports its end to writers before the reader. Otherwise, opening a channel at that moment could
+// closeOnReadErrorConn is a transport that reports its end to writers before the reader. Otherwise, opening a channel at that moment could
 // block forever: x/crypto/ssh (v0.58.0, handshake.go, readLoop and writePacket) tells the reader first, and drops the first
 // error of a write.
-type failFastConn struct {
+type closeOnReadErrorConn struct {
 	net.Conn
 	client atomic.Pointer[ssh.Client]
 }
 
-func (o *failFastConn) Read(p []byte) (int, error) {
+func (o *closeOnReadErrorConn) Read(p []byte) (int, error) {
 	n, err := o.Conn.Read(p)
 	if err != nil {
 		_ = o.Conn.Close()

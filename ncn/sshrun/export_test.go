@@ -12,8 +12,8 @@ func ReplaceHost(file []byte, names []string, keys []ssh.PublicKey) []byte {
 	return replaceHostKeys(file, names, keys)
 }
 
-// TryLock is tryLock for tests.
-func TryLock(f *os.File) (bool, error) { return tryLock(f) }
+// TryLock is tryFlock for tests.
+func TryLock(f *os.File) (bool, error) { return tryFlock(f) }
 
 // NewFailFastConn wraps a transport as connections do.
-func NewFailFastConn(c net.Conn) net.Conn { return &failFastConn{Conn: c} }
+func NewFailFastConn(c net.Conn) net.Conn { return &closeOnReadErrorConn{Conn: c} }

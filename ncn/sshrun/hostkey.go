@@ -19,7 +19,7 @@ type keyOverride struct {
 	acceptUnknown bool            // accept any key that is not revoked
 }
 
-func (o keyOverride) isDefault() bool { return len(o.pins) == 0 && !o.acceptUnknown }
+func (o keyOverride) isUnset() bool { return len(o.pins) == 0 && !o.acceptUnknown }
 
 // hostKeyVerifier decides whether to accept a peer's host key.
 type hostKeyVerifier struct {
@@ -44,7 +44,7 @@ func (r *Runner) newHostKeyVerifier(ctx context.Context, p peer, override keyOve
 	if t.known, err = readKnownHosts(t.file); err != nil {
 		return nil, p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
-	t.shared, err = r.readSharedKeys(ctx, p)
+	t.shared, err = r.readSharedHostKeys(ctx, p)
 	return t, err
 }
 
@@ -57,8 +57,8 @@ func (t *hostKeyVerifier) trustedCAs(address string) []ssh.PublicKey {
 	return keys
 }
 
-// algorithmsOf returns the signature algorithms of a key, without those that use SHA-1.
-func algorithmsOf(key ssh.PublicKey) []string {
+// signatureAlgorithmsOf returns the signature algorithms of a key, without those that use SHA-1.
+func signatureAlgorithmsOf(key ssh.PublicKey) []string {
 	if key.Type() == ssh.KeyAlgoRSA {
 		return []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
 	}
@@ -77,14 +77,14 @@ func certificateAlgorithms() []string {
 func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 	var all []string
 	hasCA := func(address string) bool { return len(t.trustedCAs(address)) > 0 }
-	if len(t.pins) == 0 && slices.ContainsFunc(t.peer.lookupNames(), hasCA) {
+	if len(t.pins) == 0 && slices.ContainsFunc(t.peer.hostKeyLookupAddresses(), hasCA) {
 		all = certificateAlgorithms()
 	}
 	for _, key := range slices.Concat(t.pins, t.shared) {
-		all = append(all, algorithmsOf(key)...)
+		all = append(all, signatureAlgorithmsOf(key)...)
 	}
 	for _, entry := range t.known.keysForPeer(t.peer) {
-		all = append(all, algorithmsOf(entry.key)...)
+		all = append(all, signatureAlgorithmsOf(entry.key)...)
 	}
 	for _, algo := range ssh.SupportedAlgorithms().HostKeys {
 		if !slices.Contains(certificateAlgorithms(), algo) {
@@ -103,7 +103,7 @@ func (t *hostKeyVerifier) hostKeyAlgorithms() []string {
 // verifyHostKey returns a Denied error unless key is accepted for the peer.
 func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 	if line := t.known.findRevocationLine(key); line > 0 {
-		return t.newDeniedError(plainKey(key), "%s:%d has revoked the key or its CA; find out who answers there", t.file, line)
+		return t.newDeniedError(unwrapCertificateKey(key), "%s:%d has revoked the key or its CA; find out who answers there", t.file, line)
 	}
 	if t.acceptUnknown {
 		return nil
@@ -121,12 +121,12 @@ func (t *hostKeyVerifier) verifyHostKey(key ssh.PublicKey) error {
 			return nil
 		}
 		// Like OpenSSH, accept a known key even if its certificate is not accepted.
-		if t.checkPlainKey(cert.Key) == nil {
+		if t.checkKeyIsKnown(cert.Key) == nil {
 			return nil
 		}
 		return t.newDeniedError(cert.Key, "its certificate is not accepted: %w; have it signed for %q by a trusted CA", err, t.peer.name)
 	}
-	return t.checkPlainKey(key)
+	return t.checkKeyIsKnown(key)
 }
 
 // checkCertificate requires a valid host certificate for one of the peer's names, by a CA that is
@@ -136,11 +136,11 @@ func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 		return errors.New("it is not a host certificate")
 	}
 	var first error
-	for _, address := range t.peer.lookupNames() {
+	for _, address := range t.peer.hostKeyLookupAddresses() {
 		if !slices.ContainsFunc(t.trustedCAs(address), func(ca ssh.PublicKey) bool { return sameKey(ca, cert.SignatureKey) }) {
 			continue
 		}
-		principal := splitHost(address).host
+		principal := parseHostPortPattern(address).host
 		matches := func(pattern string) bool { return wildcardMatch(pattern, principal) }
 		if i := slices.IndexFunc(cert.ValidPrincipals, matches); i >= 0 {
 			principal = cert.ValidPrincipals[i] // CheckCert does not support wildcards
@@ -154,7 +154,7 @@ func (t *hostKeyVerifier) checkCertificate(cert *ssh.Certificate) error {
 	return cmp.Or(first, errors.New("no trusted authority signed it"))
 }
 
-func (t *hostKeyVerifier) checkPlainKey(key ssh.PublicKey) error {
+func (t *hostKeyVerifier) checkKeyIsKnown(key ssh.PublicKey) error {
 	switch want := t.known.keysForPeer(t.peer); {
 	case len(t.shared) > 0:
 		return t.checkSharedKey(key)
@@ -190,21 +190,21 @@ func shortKeyType(key ssh.PublicKey) string {
 
 func sameKey(a, b ssh.PublicKey) bool { return bytes.Equal(a.Marshal(), b.Marshal()) }
 
-// plainKey returns a key, or the key of a certificate.
-func plainKey(key ssh.PublicKey) ssh.PublicKey {
+// unwrapCertificateKey returns a key, or the key of a certificate.
+func unwrapCertificateKey(key ssh.PublicKey) ssh.PublicKey {
 	if cert, ok := key.(*ssh.Certificate); ok {
 		return cert.Key
 	}
 	return key
 }
 
-// formatKey returns a key, or the key of a certificate, in authorized_keys form.
-func formatKey(key ssh.PublicKey) string {
-	return string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(plainKey(key))))
+// formatAuthorizedKey returns a key, or the key of a certificate, in authorized_keys form.
+func formatAuthorizedKey(key ssh.PublicKey) string {
+	return string(bytes.TrimSpace(ssh.MarshalAuthorizedKey(unwrapCertificateKey(key))))
 }
 
-// parseKeys parses host keys in authorized_keys form (sshd(8), AUTHORIZED_KEYS FILE FORMAT).
-func parseKeys(p peer, lines []string) ([]ssh.PublicKey, error) {
+// parseHostKeys parses host keys in authorized_keys form (sshd(8), AUTHORIZED_KEYS FILE FORMAT).
+func parseHostKeys(p peer, lines []string) ([]ssh.PublicKey, error) {
 	var keys []ssh.PublicKey
 	for i, line := range lines {
 		key, _, options, rest, err := ssh.ParseAuthorizedKey([]byte(line))

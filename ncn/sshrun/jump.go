@@ -30,7 +30,7 @@ func newJumpHost(cfg Config) *jumpHost {
 	}
 	j := &jumpHost{Runner: New(cfg)}
 	var err error
-	j.peer, err = j.parsePeer("", lifecycle.Node{Name: "jump", Addr: address})
+	j.peer, err = j.peerFromNode("", lifecycle.Node{Name: "jump", Addr: address})
 	j.peer.name = j.peer.host
 	if err != nil || address == "" {
 		j.err = lifecycle.Invalid.Errorf("Config.ProxyJump has the host %q: want [user@]host[:port]", spec)
@@ -43,7 +43,7 @@ func newJumpHost(cfg Config) *jumpHost {
 func (r *Runner) JumpHostBootIDs(ctx context.Context) (ids []string) {
 	cmd := lifecycle.Command{Name: "sshrun.boot-id", Script: "cat /proc/sys/kernel/random/boot_id", ReadOnly: true}
 	for j := r.jump; j != nil; j = j.jump {
-		within, cancel := j.withTimeout(ctx)
+		within, cancel := j.withTimeoutUntilClosed(ctx)
 		out, err := j.Run(within, lifecycle.Node{Name: "jump", Addr: j.peer.dialAddress()}, cmd)
 		cancel()
 		if err == nil {
@@ -59,7 +59,7 @@ func (j *jumpHost) dialTarget(ctx context.Context, network, address string) (net
 	if j.err != nil {
 		return nil, j.err
 	}
-	if !j.registerCall() {
+	if !j.trackCallUnlessClosed() {
 		return nil, errRunnerClosed
 	}
 	defer j.wg.Done()
@@ -88,7 +88,7 @@ func (j *jumpHost) openForwardChannel(ctx context.Context, network, address stri
 		if err == nil {
 			return j.relayThroughPipe(c, channel), nil
 		}
-		c.removeUser()
+		c.releaseRef()
 		if fresh || ctx.Err() != nil || errors.As(err, new(*ssh.OpenChannelError)) {
 			return nil, err
 		}
@@ -104,7 +104,7 @@ func (j *jumpHost) relayThroughPipe(c *conn, channel net.Conn) net.Conn {
 		_ = far.Close()
 	})
 	j.wg.Go(func() {
-		defer c.removeUser()
+		defer c.releaseRef()
 		_, _ = io.Copy(channel, far)
 		_ = channel.Close()
 	})

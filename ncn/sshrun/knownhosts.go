@@ -56,7 +56,7 @@ func parseKnownHosts(text []byte) (known knownHosts) {
 		if entry.key, err = ssh.ParsePublicKey(blob); err != nil {
 			continue
 		}
-		if fields[1] == entry.key.Type() || slices.Contains(algorithmsOf(entry.key), fields[1]) {
+		if fields[1] == entry.key.Type() || slices.Contains(signatureAlgorithmsOf(entry.key), fields[1]) {
 			known = append(known, entry)
 		}
 	}
@@ -68,7 +68,7 @@ func (k knownHosts) findEntries(marker, address string) (found knownHosts) {
 	name := knownhosts.Normalize(address)
 	for _, entry := range k {
 		if entry.marker == marker &&
-			(matchesHashedName(entry.hosts, name) || patternsMatch(strings.Split(entry.hosts, ","), name)) {
+			(matchesHashedName(entry.hosts, name) || matchesHostPatterns(strings.Split(entry.hosts, ","), name)) {
 			found = append(found, entry)
 		}
 	}
@@ -77,7 +77,7 @@ func (k knownHosts) findEntries(marker, address string) (found knownHosts) {
 
 // keysForPeer returns the host keys of the first of the peer's names that has any.
 func (k knownHosts) keysForPeer(p peer) knownHosts {
-	for _, name := range p.lookupNames() {
+	for _, name := range p.hostKeyLookupAddresses() {
 		if found := k.findEntries("", name); len(found) > 0 {
 			return found
 		}
@@ -97,8 +97,8 @@ func (k knownHosts) findRevocationLine(key ssh.PublicKey) int {
 		if entry.marker != markerRevoked {
 			continue
 		}
-		revoked := plainKey(entry.key)
-		if sameKey(revoked, plainKey(key)) || isCert && sameKey(revoked, cert.SignatureKey) {
+		revoked := unwrapCertificateKey(entry.key)
+		if sameKey(revoked, unwrapCertificateKey(key)) || isCert && sameKey(revoked, cert.SignatureKey) {
 			return entry.line
 		}
 	}

@@ -29,11 +29,11 @@ import (
 //
 // Errors: [lifecycle.Invalid] for unreadable keys or an unreadable file; [lifecycle.Denied] for a key that the file marks as revoked; [lifecycle.Timeout] or [lifecycle.Canceled] when ctx ends while waiting for the lock. In all these cases the file is unchanged.
 func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []string) error {
-	p, err := r.parsePeer("sshrun.KeepHostKeys", node)
+	p, err := r.peerFromNode("sshrun.KeepHostKeys", node)
 	if err != nil {
 		return err
 	}
-	parsed, err := parseKeys(p, keys)
+	parsed, err := parseHostKeys(p, keys)
 	switch {
 	case err != nil:
 		return err
@@ -50,7 +50,7 @@ func (r *Runner) KeepHostKeys(ctx context.Context, node lifecycle.Node, keys []s
 	}
 	keep := r.rewriteKnownHosts
 	if r.cfg.SharedKeys != nil {
-		keep = r.storeSharedKeys
+		keep = r.storeSharedHostKeys
 	}
 	if err := keep(ctx, p, parsed); err != nil {
 		return err
@@ -85,7 +85,7 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
 	}
 	text := replaceHostKeys(old, p.knownHostsNames(), keys)
-	if err := checkKeysAccepted(parseKnownHosts(text), p, keys); err != nil {
+	if err := checkKnownHostsAcceptKeys(parseKnownHosts(text), p, keys); err != nil {
 		return err
 	}
 	temp, err := renameio.NewPendingFile(file, renameio.WithTempDir(filepath.Dir(file)), renameio.WithExistingPermissions())
@@ -102,8 +102,8 @@ func (r *Runner) rewriteKnownHosts(ctx context.Context, p peer, keys []ssh.Publi
 	return syncDir(p, filepath.Dir(file))
 }
 
-// checkKeysAccepted checks that the new file accepts keys for the peer, before the new file replaces the old one.
-func checkKeysAccepted(known knownHosts, p peer, keys []ssh.PublicKey) error {
+// checkKnownHostsAcceptKeys checks that the new file accepts keys for the peer, before the new file replaces the old one.
+func checkKnownHostsAcceptKeys(known knownHosts, p peer, keys []ssh.PublicKey) error {
 	for _, key := range keys {
 		if known.findRevocationLine(key) > 0 {
 			return p.errorf(lifecycle.Denied, "the key %s is revoked; the file is unchanged", ssh.FingerprintSHA256(key))
@@ -135,7 +135,7 @@ func acquireLockFile(ctx context.Context, file string) (unlock func(), err error
 		return nil, err
 	}
 	for {
-		locked, err := tryLock(f)
+		locked, err := tryFlock(f)
 		if locked {
 			return func() { _ = f.Close() }, nil
 		}
@@ -183,13 +183,13 @@ func removeHostsFromLine(line string, names []string) (string, bool) {
 	}
 	patterns := strings.Split(hosts, ",")
 	left := slices.DeleteFunc(slices.Clone(patterns), func(pattern string) bool {
-		return slices.ContainsFunc(names, func(name string) bool { return splitHost(pattern) == splitHost(name) })
+		return slices.ContainsFunc(names, func(name string) bool { return parseHostPortPattern(pattern) == parseHostPortPattern(name) })
 	})
 	if !slices.ContainsFunc(left, func(pattern string) bool { return pattern != "" && pattern[0] != '!' }) && len(left) < len(patterns) {
 		return "", false
 	}
 	for _, name := range names {
-		if patternsMatch(left, name) {
+		if matchesHostPatterns(left, name) {
 			left = append(left, "!"+name)
 		}
 	}
@@ -202,8 +202,8 @@ func removeHostsFromLine(line string, names []string) (string, bool) {
 // hostPort is the host and port of a known_hosts pattern.
 type hostPort struct{ host, port string }
 
-// splitHost ignores case, as OpenSSH does (match.c).
-func splitHost(pattern string) hostPort {
+// parseHostPortPattern ignores case, as OpenSSH does (match.c).
+func parseHostPortPattern(pattern string) hostPort {
 	pattern = strings.ToLower(pattern)
 	host, port, err := net.SplitHostPort(pattern)
 	if err != nil {
@@ -212,12 +212,12 @@ func splitHost(pattern string) hostPort {
 	return hostPort{host, port}
 }
 
-// patternsMatch applies the rule of sshd(8): a pattern must match, and no negated pattern may match.
-func patternsMatch(patterns []string, name string) bool {
+// matchesHostPatterns applies the rule of sshd(8): a pattern must match, and no negated pattern may match.
+func matchesHostPatterns(patterns []string, name string) bool {
 	matched := false
 	for _, pattern := range patterns {
 		positive, negated := strings.CutPrefix(pattern, "!")
-		want, have := splitHost(positive), splitHost(name)
+		want, have := parseHostPortPattern(positive), parseHostPortPattern(name)
 		if positive == "" || !wildcardMatch(want.port, have.port) || !wildcardMatch(want.host, have.host) {
 			continue
 		}

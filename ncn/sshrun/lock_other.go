@@ -4,5 +4,5 @@ package sshrun
 
 import "os"
 
-// tryLock does nothing on systems without flock, so only calls of one Runner exclude each other.
-func tryLock(*os.File) (bool, error) { return true, nil }
+// tryFlock does nothing on systems without flock, so only calls of one Runner exclude each other.
+func tryFlock(*os.File) (bool, error) { return true, nil }

@@ -8,8 +8,8 @@ import (
 	"syscall"
 )
 
-// tryLock tries to take an exclusive lock, without waiting. Closing f releases the lock.
-func tryLock(f *os.File) (bool, error) {
+// tryFlock tries to take an exclusive lock, without waiting. Closing f releases the lock.
+func tryFlock(f *os.File) (bool, error) {
 	conn, err := f.SyscallConn()
 	if err != nil {
 		return false, err

@@ -24,8 +24,8 @@ type peer struct {
 
 var hostNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9.]{0,251}[A-Za-z0-9])?$`)
 
-// parsePeer checks the node. A malformed name, address or port is Invalid.
-func (r *Runner) parsePeer(op string, node lifecycle.Node) (peer, error) {
+// peerFromNode checks the node. A malformed name, address or port is Invalid.
+func (r *Runner) peerFromNode(op string, node lifecycle.Node) (peer, error) {
 	if err := lifecycle.CheckName(node.Name); err != nil {
 		return peer{}, lifecycle.WrapOp(err, op)
 	}
@@ -61,8 +61,8 @@ func (p peer) hostKeyAddresses() []string {
 	return slices.Compact([]string{strings.ToLower(net.JoinHostPort(p.name, p.port)), strings.ToLower(p.dialAddress())})
 }
 
-// lookupNames adds the names without their port, which OpenSSH tries last (sshconnect.c).
-func (p peer) lookupNames() []string {
+// hostKeyLookupAddresses adds the names without their port, which OpenSSH tries last (sshconnect.c).
+func (p peer) hostKeyLookupAddresses() []string {
 	portless := p
 	portless.port = "22"
 	if p == portless {

@@ -32,18 +32,18 @@ import (
 // If the command goes on, its connection accepts no new commands, and closes when the other commands on it have ended. A
 // blocked Read from cmd.Stdin may outlive Run, but no new Read begins.
 func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Command) (lifecycle.Result, error) {
-	p, err := r.parsePeer("sshrun.Run", node)
+	p, err := r.peerFromNode("sshrun.Run", node)
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
-	if !r.registerCall() {
+	if !r.trackCallUnlessClosed() {
 		return lifecycle.Result{}, p.errorf(lifecycle.Invalid, "%w; nothing was run", errRunnerClosed)
 	}
 	defer r.wg.Done()
 	if err := cmd.Check(); err != nil {
 		return lifecycle.Result{}, lifecycle.Wrap(err, p.op, p.name)
 	}
-	pins, err := parseKeys(p, cmd.HostKeys)
+	pins, err := parseHostKeys(p, cmd.HostKeys)
 	if err != nil {
 		return lifecycle.Result{}, err
 	}
@@ -55,7 +55,7 @@ func (r *Runner) Run(ctx context.Context, node lifecycle.Node, cmd lifecycle.Com
 		cmd.Script = "sudo -n -H sh -c " + shell.Quote(cmd.Script)
 	}
 	result, err := s.runCommand(ctx, cmd)
-	result.HostKey, result.HostCertified = formatKey(s.c.key), s.c.certified
+	result.HostKey, result.HostCertified = formatAuthorizedKey(s.c.key), s.c.certified
 	return result, err
 }
 
@@ -70,7 +70,7 @@ func (r *Runner) openSession(ctx context.Context, p peer, override keyOverride) 
 		if err == nil {
 			return s, nil
 		}
-		c.removeUser()
+		c.releaseRef()
 		if !errors.Is(err, errConnUnusable) {
 			return nil, err
 		}

@@ -72,7 +72,7 @@ func (s *session) runCommand(ctx context.Context, cmd lifecycle.Command) (lifecy
 // releaseSlot frees the session's slot.
 func (s *session) releaseSlot() {
 	<-s.c.slots
-	s.c.removeUser()
+	s.c.releaseRef()
 }
 
 // closeInBackground closes the channel without waiting. OpenSSH confirms the close only when the command has ended, and a hung peer never does. Without a confirmation within gracePeriod, the connection is retired: it accepts no new commands, and closes when its other commands have ended.

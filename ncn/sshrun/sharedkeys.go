@@ -17,15 +17,15 @@ type HostKeyStore interface {
 	HostKeys(ctx context.Context, node lifecycle.Node) ([]string, error)
 }
 
-// readSharedKeys returns the peer's keys in Config.SharedKeys. The error for a store that does not
+// readSharedHostKeys returns the peer's keys in Config.SharedKeys. The error for a store that does not
 // answer is not Unavailable, because callers would take the node for down.
-func (r *Runner) readSharedKeys(ctx context.Context, p peer) ([]ssh.PublicKey, error) {
+func (r *Runner) readSharedHostKeys(ctx context.Context, p peer) ([]ssh.PublicKey, error) {
 	if r.cfg.SharedKeys == nil {
 		return nil, nil
 	}
 	lines, err := r.cfg.SharedKeys.HostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()})
 	if err == nil {
-		return parseKeys(p, lines)
+		return parseHostKeys(p, lines)
 	}
 	if ctx.Err() != nil {
 		return nil, p.contextError(ctx, "reading the shared host keys")
@@ -37,8 +37,8 @@ func (r *Runner) readSharedKeys(ctx context.Context, p peer) ([]ssh.PublicKey, e
 	return nil, p.errorf(lifecycle.Internal, "the shared host keys cannot be read, and nothing was run: %w", cause)
 }
 
-// storeSharedKeys stores keys that the known_hosts file does not revoke.
-func (r *Runner) storeSharedKeys(ctx context.Context, p peer, keys []ssh.PublicKey) error {
+// storeSharedHostKeys stores keys that the known_hosts file does not revoke.
+func (r *Runner) storeSharedHostKeys(ctx context.Context, p peer, keys []ssh.PublicKey) error {
 	known, err := readKnownHosts(r.cfg.KnownHosts)
 	if err != nil {
 		return p.errorf(lifecycle.Invalid, "known hosts: %w", err)
@@ -48,7 +48,7 @@ func (r *Runner) storeSharedKeys(ctx context.Context, p peer, keys []ssh.PublicK
 		if known.findRevocationLine(key) > 0 {
 			return p.errorf(lifecycle.Denied, "the key %s is revoked, and was not kept", ssh.FingerprintSHA256(key))
 		}
-		lines = append(lines, formatKey(key))
+		lines = append(lines, formatAuthorizedKey(key))
 	}
 	err = r.cfg.SharedKeys.KeepHostKeys(ctx, lifecycle.Node{Name: p.name, Addr: p.dialAddress()}, lines)
 	return lifecycle.Wrap(err, p.op, p.name)

@@ -35,20 +35,20 @@ func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 	}
 	return c.withSession(ctx, op, bmc, func(ctx context.Context, s *session) error {
 		for _, option := range []func(context.Context) error{
-			s.setBootOption(paramClear, []byte{dontClearOnTimeout}),
-			s.setBootOption(paramAck, []byte{0x01, 0x01}), // BIOS and POST have not handled the flags yet; 0 would mean that they have
+			s.newBootOptionSetter(paramClear, []byte{dontClearOnTimeout}),
+			s.newBootOptionSetter(paramAck, []byte{0x01, 0x01}), // BIOS and POST have not handled the flags yet; 0 would mean that they have
 		} {
 			err := s.queryWithRetry(ctx, option) // safe to repeat: this does not write the override yet
 			if _, answered := completionCodeOf(err); err != nil && !answered {
 				return wrapCommandError(op, bmc, "the boot override", false, err)
 			}
 		}
-		sent, err := s.sendCommandOnce(ctx, s.setBootOption(paramFlags, flags))
+		sent, err := s.sendCommandOnce(ctx, s.newBootOptionSetter(paramFlags, flags))
 		return wrapCommandError(op, bmc, "the boot override", sent, err)
 	})
 }
 
-func (s *session) setBootOption(param types.BootOptionParamSelector, data []byte) func(context.Context) error {
+func (s *session) newBootOptionSetter(param types.BootOptionParamSelector, data []byte) func(context.Context) error {
 	return func(ctx context.Context) error {
 		request := &chassis.SetSystemBootOptionsParamRequest{ParamSelector: param, ParamData: data}
 		_, err := s.client.SetSystemBootOptionsParam(ctx, request)
@@ -56,9 +56,9 @@ func (s *session) setBootOption(param types.BootOptionParamSelector, data []byte
 	}
 }
 
-// Boot reads the boot flags (IPMI v2.0 §28.13, parameter 5). Flags that are not marked valid mean no override. Devices without a
+// BootOverride reads the boot flags (IPMI v2.0 §28.13, parameter 5). Flags that are not marked valid mean no override. Devices without a
 // constant in package power are named as in the standard's table, such as "cdrom", or by number. Kinds as for [Controller.State].
-func (c *Controller) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error) {
+func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	const op = "ipmi.Boot"
 	var kept power.Boot
 	err := c.withSession(ctx, op, bmc, func(within context.Context, s *session) error {

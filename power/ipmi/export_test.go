@@ -40,7 +40,7 @@ func AcceptsLastPacket(sent, received [][]byte) (taken bool, err error) {
 				return false, err
 			}
 		}
-		taken = s.conn.acceptPacket(p)
+		taken = s.conn.validateIncomingPacket(p)
 	}
 	return taken, nil
 }

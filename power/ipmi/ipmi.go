@@ -49,7 +49,7 @@ type Controller struct {
 	cfg       Config
 	configErr error // returned by every operation
 
-	peers bmcpeer.Table[peerState]
+	peers bmcpeer.PeerTable[peerState]
 }
 
 var _ power.Controller = (*Controller)(nil)
@@ -112,7 +112,7 @@ var privileges = map[Privilege]types.PrivilegeLevel{
 	Administrator: types.PrivilegeLevelAdministrator,
 }
 
-func checkCredential(name string, c lifecycle.Credential) error {
+func checkCredentialLength(name string, c lifecycle.Credential) error {
 	switch {
 	case len(c.Username) > maxUsername:
 		return fmt.Errorf("the user name of %s has more than %d bytes", name, maxUsername)

@@ -133,7 +133,7 @@ func TestConformance(t *testing.T) {
 			})
 			opened, closed := r.eventsOfKind(fakebmc.SessionOpened), r.eventsOfKind(fakebmc.SessionClosed)
 			require.Len(t, closed, len(opened), "every session is closed")
-			require.Zero(t, r.srv.Sessions())
+			require.Zero(t, r.srv.SessionCount())
 			for _, e := range opened {
 				require.Equal(t, fakebmc.Event{BMC: power.BMC{Name: name}, Type: fakebmc.SessionOpened, User: user, Suite: suite}, e)
 			}
@@ -162,9 +162,9 @@ func TestLostAnswer(t *testing.T) {
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, "look before you send it again")
-			require.Equal(t, []power.Action{tt.action}, r.machine.Actions())
+			require.Equal(t, []power.Action{tt.action}, r.machine.RecordedActions())
 			require.EqualValues(t, 1, sent.Load())
-			require.Zero(t, r.srv.Sessions(), "closed all the same")
+			require.Zero(t, r.srv.SessionCount(), "closed all the same")
 		})
 	}
 }
@@ -179,7 +179,7 @@ func TestLostAnswerIsResolved(t *testing.T) {
 	}}
 	r := newBMCFixture(t, m, ipmi.Config{Timeout: time.Second})
 	require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, power.WithPollInterval(time.Millisecond, time.Millisecond), power.WithSettleTime(time.Millisecond)))
-	require.Equal(t, []power.Action{power.ActionOff}, m.Actions())
+	require.Equal(t, []power.Action{power.ActionOff}, m.RecordedActions())
 	commands := r.eventsOfKind(fakebmc.ChassisCommand)
 	require.Len(t, commands, 1)
 	require.True(t, commands[0].Lost)
@@ -192,7 +192,7 @@ func TestLostCommand(t *testing.T) {
 		return fakebmc.Verdict{Drop: p.ToBMC && p.Session != 0 && p.Seq == 2}
 	})
 	require.ErrorIs(t, r.ctl.Do(t.Context(), r.bmc, power.ActionCycle), lifecycle.Unknown)
-	require.Empty(t, r.machine.Actions())
+	require.Empty(t, r.machine.RecordedActions())
 }
 
 // A lost query is retried.
@@ -372,7 +372,7 @@ func TestHangingBMC(t *testing.T) {
 	cancels <- cancel
 	_, err = r.ctl.State(ctx, r.bmc)
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
-	require.Eventually(t, func() bool { return r.srv.Sessions() == 0 }, 30*time.Second, 10*time.Millisecond)
+	require.Eventually(t, func() bool { return r.srv.SessionCount() == 0 }, 30*time.Second, 10*time.Millisecond)
 }
 
 func TestPassword(t *testing.T) {
@@ -451,13 +451,13 @@ func TestSessionSlots(t *testing.T) {
 	_, err = other.State(t.Context(), power.BMC{Name: name, Host: relay.Addr()})
 	require.NoError(t, err, "what went well does not fail because the session could not be closed")
 	require.Less(t, time.Since(start), 9*time.Second, "closing has 500 ms, not the 10 s of the operation")
-	require.Equal(t, 1, r.srv.Sessions())
+	require.Equal(t, 1, r.srv.SessionCount())
 
 	err = r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 	require.ErrorContains(t, err, "another session holds it")
 	require.ErrorContains(t, err, "60 s")
-	require.Empty(t, r.machine.Actions())
+	require.Empty(t, r.machine.RecordedActions())
 }
 
 // A BMC that refuses the session says why with a number. Some (ipmi_sim) send nothing but the number.
@@ -483,7 +483,7 @@ func TestSessionRefused(t *testing.T) {
 			require.Equal(t, want.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, want.says)
 			require.ErrorContains(t, err, fmt.Sprintf("RMCP+ status %#02x", status))
-			require.Empty(t, r.machine.Actions())
+			require.Empty(t, r.machine.RecordedActions())
 		})
 	}
 }
@@ -609,8 +609,8 @@ func TestCompletionCodes(t *testing.T) {
 			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
 			require.Equal(t, want.kind, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, want.code)
-			require.Len(t, m.Actions(), 1)
-			_, err = r.ctl.Boot(t.Context(), r.bmc)
+			require.Len(t, m.RecordedActions(), 1)
+			_, err = r.ctl.BootOverride(t.Context(), r.bmc)
 			require.ErrorContains(t, err, want.code)
 			require.NotErrorIs(t, err, lifecycle.Unknown, "a question leaves nothing unknown")
 		})
@@ -623,7 +623,7 @@ func TestPrivilege(t *testing.T) {
 	require.NoError(t, err)
 	err = r.ctl.Do(t.Context(), r.bmc, power.ActionOn)
 	require.ErrorIs(t, err, lifecycle.Denied)
-	require.Empty(t, r.machine.Actions())
+	require.Empty(t, r.machine.RecordedActions())
 }
 
 // SetBoot stops the 60-second timer before it writes the flags.
@@ -662,7 +662,7 @@ func TestSetBootBytes(t *testing.T) {
 				t.Errorf("boot options (-want +got):\n%s", diff)
 			}
 			require.Zero(t, timers.Load(), "flags that would expire")
-			kept, err := r.ctl.Boot(t.Context(), r.bmc)
+			kept, err := r.ctl.BootOverride(t.Context(), r.bmc)
 			require.NoError(t, err)
 			require.Equal(t, tt.boot, kept)
 		})
@@ -684,7 +684,7 @@ func TestIgnoredCommand(t *testing.T) {
 	m := &powertest.Machine{Hook: func(_ context.Context, c powertest.Call) (bool, error) { return c.Op != powertest.Do || c.N > 2, nil }}
 	r := newBMCFixture(t, m, ipmi.Config{})
 	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc, power.WithPollInterval(time.Millisecond, 5*time.Millisecond), power.WithRetryInterval(20*time.Millisecond)))
-	require.Len(t, m.Actions(), 3)
+	require.Len(t, m.RecordedActions(), 3)
 }
 
 func TestInvalid(t *testing.T) {
@@ -713,7 +713,7 @@ func TestInvalid(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorIs(t, ctl.Do(t.Context(), bmc, power.ActionOn), lifecycle.Invalid)
 			require.ErrorIs(t, ctl.SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE}), lifecycle.Invalid)
-			_, err = ctl.Boot(t.Context(), bmc)
+			_, err = ctl.BootOverride(t.Context(), bmc)
 			require.ErrorIs(t, err, lifecycle.Invalid)
 		})
 	}

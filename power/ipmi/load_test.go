@@ -102,7 +102,7 @@ func TestNoSessionsOrGoroutinesLeak(t *testing.T) {
 		left := 0
 		for i, srv := range servers {
 			if i != wrong {
-				left += srv.Sessions()
+				left += srv.SessionCount()
 			}
 		}
 		return left == 0
@@ -127,7 +127,7 @@ func runNthOperation(ctx context.Context, ctl *ipmi.Controller, bmc power.BMC, n
 	case 1:
 		return ctl.SetBoot(ctx, bmc, power.Boot{Device: power.PXE, EFI: true})
 	case 2:
-		_, err := ctl.Boot(ctx, bmc)
+		_, err := ctl.BootOverride(ctx, bmc)
 		return err
 	}
 	_, err := ctl.State(ctx, bmc)

@@ -13,8 +13,8 @@ import (
 	"github.com/ncnkit/lifecycle/internal/bmcpeer"
 )
 
-// Suites is the result of [Probe].
-type Suites struct {
+// CipherSuiteReport is the result of [ProbeCipherSuites].
+type CipherSuiteReport struct {
 	Offered []int // cipher suites that the BMC lists, ascending; nil if the BMC does not answer that query
 	// AcceptsCipherZero reports that the BMC grants sessions without authentication, integrity and encryption (cipher suite 0), so that a user
 	// name is enough to log in. Disable cipher suite 0 in the BMC's own tool.
@@ -22,7 +22,7 @@ type Suites struct {
 }
 
 // String returns the result as one line.
-func (s Suites) String() string {
+func (s CipherSuiteReport) String() string {
 	offered := "lists no cipher suites"
 	if s.Offered != nil {
 		offered = fmt.Sprintf("lists the cipher suites %v", s.Offered)
@@ -45,34 +45,34 @@ const (
 	algorithmsOffset   = 12 // in an Open Session Response; three algorithms of 8 bytes each
 )
 
-// Probe asks a BMC, "host" or "host:port", which cipher suites it lists (Get Channel Cipher Suites, IPMI v2.0 §22.15) and whether
+// ProbeCipherSuites asks a BMC, "host" or "host:port", which cipher suites it lists (Get Channel Cipher Suites, IPMI v2.0 §22.15) and whether
 // it grants a session with cipher suite 0 (RMCP+ Open Session Request, §13.17). Probe sends no user name and no password, and
 // does not log in. A session that the BMC grants occupies a slot until it times out, after 60 seconds at most.
 //
 // A BMC that answers the first query and ignores the second twice has refused it.
 //
 // Kinds: Invalid for a malformed address, Unavailable when the BMC answers neither query, Canceled.
-func Probe(ctx context.Context, addr string) (Suites, error) {
-	const op = "ipmi.Probe"
+func ProbeCipherSuites(ctx context.Context, addr string) (CipherSuiteReport, error) {
+	const op = "ipmi.ProbeCipherSuites"
 	target, err := bmcpeer.JoinHostPort(addr, defaultPort)
 	if err != nil {
-		return Suites{}, lifecycle.Errorf(lifecycle.Invalid, op, addr, "%w", err)
+		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Invalid, op, addr, "%w", err)
 	}
 	var dialer net.Dialer
 	conn, err := dialer.DialContext(ctx, "udp", target)
 	if err != nil {
-		return Suites{}, lifecycle.Errorf(lifecycle.Unavailable, op, addr, "reach the BMC: %w", err)
+		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Unavailable, op, addr, "reach the BMC: %w", err)
 	}
 	defer func() { _ = conn.Close() }()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
 
-	found := Suites{Offered: queryCipherSuites(ctx, conn)}
+	found := CipherSuiteReport{Offered: queryCipherSuites(ctx, conn)}
 	if found.AcceptsCipherZero, err = acceptsCipherZero(ctx, conn); err != nil && (found.Offered == nil || ctx.Err() != nil) {
 		if end := ctx.Err(); errors.Is(end, context.Canceled) {
-			return Suites{}, lifecycle.Errorf(lifecycle.Canceled, op, addr, "stopped while waiting for an answer: %w", end)
+			return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Canceled, op, addr, "stopped while waiting for an answer: %w", end)
 		}
-		return Suites{}, lifecycle.Errorf(lifecycle.Unavailable, op, addr,
+		return CipherSuiteReport{}, lifecycle.Errorf(lifecycle.Unavailable, op, addr,
 			"no answer: check the address, its network, and whether IPMI over LAN is enabled: %w", err)
 	}
 	return found, nil

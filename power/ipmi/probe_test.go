@@ -20,15 +20,15 @@ func TestProbe(t *testing.T) {
 		name   string
 		suites []int
 		zero   bool
-		want   ipmi.Suites
+		want   ipmi.CipherSuiteReport
 	}{
-		{"good", nil, false, ipmi.Suites{Offered: []int{3, 17}}},
-		{"only 17", []int{17}, false, ipmi.Suites{Offered: []int{17}}},
-		{"accepts 0", nil, true, ipmi.Suites{Offered: []int{0, 3, 17}, AcceptsCipherZero: true}},
+		{"good", nil, false, ipmi.CipherSuiteReport{Offered: []int{3, 17}}},
+		{"only 17", []int{17}, false, ipmi.CipherSuiteReport{Offered: []int{17}}},
+		{"accepts 0", nil, true, ipmi.CipherSuiteReport{Offered: []int{0, 3, 17}, AcceptsCipherZero: true}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			r := newBMCFixture(t, &powertest.Machine{}, ipmi.Config{}, func(c *fakebmc.Config) { c.Suites, c.SuiteZero = tt.suites, tt.zero })
-			got, err := ipmi.Probe(t.Context(), r.srv.Addr())
+			got, err := ipmi.ProbeCipherSuites(t.Context(), r.srv.Addr())
 			require.NoError(t, err)
 			require.Equal(t, tt.want, got)
 			require.Zero(t, r.vault.asked, "no password is needed")
@@ -60,15 +60,15 @@ func TestProbeSilent(t *testing.T) {
 	defer silent.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
-	_, err = ipmi.Probe(ctx, silent.LocalAddr().String())
+	_, err = ipmi.ProbeCipherSuites(ctx, silent.LocalAddr().String())
 	require.Equal(t, lifecycle.Unavailable, lifecycle.KindOf(err), "%v", err)
 
 	ctx, cancel = context.WithCancel(t.Context())
 	time.AfterFunc(50*time.Millisecond, cancel)
-	_, err = ipmi.Probe(ctx, silent.LocalAddr().String())
+	_, err = ipmi.ProbeCipherSuites(ctx, silent.LocalAddr().String())
 	require.Equal(t, lifecycle.Canceled, lifecycle.KindOf(err), "%v", err)
 
-	_, err = ipmi.Probe(t.Context(), "http://bmc")
+	_, err = ipmi.ProbeCipherSuites(t.Context(), "http://bmc")
 	require.ErrorIs(t, err, lifecycle.Invalid)
 }
 
@@ -79,14 +79,14 @@ func FuzzProbe(f *testing.F) {
 	f.Fuzz(func(t *testing.T, p []byte) { ipmi.ReadProbe(p) })
 }
 
-func ExampleProbe() {
+func ExampleProbeCipherSuites() {
 	srv, err := fakebmc.Serve(fakebmc.Config{Backend: &powertest.Machine{}, Username: "root", Password: lifecycle.NewSecret("initial0"), SuiteZero: true})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
 	defer srv.Close()
-	found, err := ipmi.Probe(context.Background(), srv.Addr())
+	found, err := ipmi.ProbeCipherSuites(context.Background(), srv.Addr())
 	fmt.Println(found, err)
 	// Output: lists the cipher suites [0 3 17], and accepts cipher suite 0: anybody who knows a user name can log in, disable it <nil>
 }

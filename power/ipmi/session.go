@@ -53,11 +53,11 @@ func (c *Controller) withSession(ctx context.Context, op string, bmc power.BMC, 
 
 // loginWithRetry opens a session with the cached credential, or with a newer one if the BMC refuses that.
 func (c *Controller) loginWithRetry(ctx context.Context, op string, bmc power.BMC, p *peer) (*session, error) {
-	if err := p.Login.Load(ctx, c.cfg.Credentials, op, bmc, checkCredential); err != nil {
+	if err := p.Login.Load(ctx, c.cfg.Credentials, op, bmc, checkCredentialLength); err != nil {
 		return nil, err
 	}
 	s, err := c.openSession(ctx, op, bmc, p, p.Login.Credential)
-	if lifecycle.KindOf(err) != lifecycle.Unauthenticated || !p.Login.Renew(ctx) {
+	if lifecycle.KindOf(err) != lifecycle.Unauthenticated || !p.Login.RefetchAfterRejection(ctx) {
 		return s, err
 	}
 	s, err = c.openSession(ctx, op, bmc, p, p.Login.Credential)
@@ -192,7 +192,7 @@ func (s *session) sendCommandOnce(ctx context.Context, command func(context.Cont
 	deadline, _ := ctx.Deadline() // withSession always sets one
 	s.client.WithTimeout(time.Until(deadline))
 	err = s.callWithRecover(ctx, command)
-	return s.conn.revokePacket(number), err
+	return s.conn.blockPacketIfUnsent(number), err
 }
 
 // close ends the session, if there is one, and closes the socket, even if ctx has ended. A failure is ignored, because the

@@ -100,14 +100,14 @@ func (w *sessionConn) Write(p []byte) (int, error) {
 func (w *sessionConn) Read(p []byte) (int, error) {
 	for {
 		n, err := w.Conn.Read(p)
-		if err != nil || w.acceptPacket(p[:n]) {
+		if err != nil || w.validateIncomingPacket(p[:n]) {
 			return n, err
 		}
 	}
 }
 
-// acceptPacket reports whether a packet is valid, and stores the values that the session needs.
-func (w *sessionConn) acceptPacket(p []byte) bool {
+// validateIncomingPacket reports whether a packet is valid, and stores the values that the session needs.
+func (w *sessionConn) validateIncomingPacket(p []byte) bool {
 	if !parsesWithoutPanic(w.parse, p) {
 		return false
 	}
@@ -129,13 +129,13 @@ func (w *sessionConn) acceptPacket(p []byte) bool {
 	if p[offType]&flagEncrypted != 0 {
 		return false // the answer to a repeated RAKP message 3, whose status cannot be read
 	}
-	w.advanceSetup(p[offType]&maskType, p[offData:])
+	w.trackRAKPHandshake(p[offType]&maskType, p[offData:])
 	return true
 }
 
-// advanceSetup follows session setup. It reads the BMC's random number from RAKP message 2, and derives the integrity key when message
+// trackRAKPHandshake follows session setup. It reads the BMC's random number from RAKP message 2, and derives the integrity key when message
 // 4 confirms the session.
-func (w *sessionConn) advanceSetup(t byte, data []byte) {
+func (w *sessionConn) trackRAKPHandshake(t byte, data []byte) {
 	if data[1] != 0 {
 		w.status = data[1]
 		return
@@ -185,9 +185,9 @@ func (w *sessionConn) isSessionOpen() bool {
 	return w.k1 != nil
 }
 
-// refusalStatus returns the status with which the BMC refused the session (IPMI v2.0, table 13-15), 0 for none, and whether it had
+// handshakeRefusalStatus returns the status with which the BMC refused the session (IPMI v2.0, table 13-15), 0 for none, and whether it had
 // proved before that it knows the password.
-func (w *sessionConn) refusalStatus() (status types.RmcpStatusCode, proved bool) {
+func (w *sessionConn) handshakeRefusalStatus() (status types.RmcpStatusCode, proved bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return types.RmcpStatusCode(w.status), w.passwordProved
@@ -200,9 +200,9 @@ func (w *sessionConn) nextSequenceNumber() uint32 {
 	return w.seq + 1
 }
 
-// revokePacket reports whether the packet with that number has been sent, and blocks it from now on. After a canceled exchange, a
+// blockPacketIfUnsent reports whether the packet with that number has been sent, and blocks it from now on. After a canceled exchange, a
 // goroutine of go-ipmi may still be about to send the packet.
-func (w *sessionConn) revokePacket(seq uint32) (sent bool) {
+func (w *sessionConn) blockPacketIfUnsent(seq uint32) (sent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.seq >= seq {
@@ -215,7 +215,7 @@ func (w *sessionConn) revokePacket(seq uint32) (sent bool) {
 // abortExchange ends the goroutines of an exchange whose context has ended. They may still be about to send the packet with that
 // number, or be reading while they hold the lock that Close needs.
 func (w *sessionConn) abortExchange(seq uint32) {
-	w.revokePacket(seq)
+	w.blockPacketIfUnsent(seq)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.idle = true

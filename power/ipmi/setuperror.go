@@ -18,10 +18,10 @@ func (w *sessionConn) sessionSetupError(op string, bmc power.BMC, addr, user str
 	fail := func(kind lifecycle.Kind, format string, args ...any) error {
 		return lifecycle.Errorf(kind, op, bmc.String(), "the BMC at "+strings.ReplaceAll(addr, "%", "%%")+" "+format, args...)
 	}
-	status, proved := w.refusalStatus()
+	status, proved := w.handshakeRefusalStatus()
 	if proved && staleSessionStatuses[status] {
 		return fail(lifecycle.Unavailable, "accepted the password, but dropped the session during setup (%s), which happens when the network "+
-			"duplicates datagrams: try again, and if the error persists, check that user %q may log in over LAN: %w", describeStatus(status), user, errStaleSession)
+			"duplicates datagrams: try again, and if the error persists, check that user %q may log in over LAN: %w", describeRMCPStatus(status), user, errStaleSession)
 	}
 	switch status {
 	case types.RmcpStatusCodeNoErrors:
@@ -29,19 +29,19 @@ func (w *sessionConn) sessionSetupError(op string, bmc power.BMC, addr, user str
 	case types.RmcpStatusCodeInvalidAuthAlg, types.RmcpStatusCodeInvalidIntegrityAlg, types.RmcpStatusCodeInvalidConfidentAlg,
 		types.RmcpStatusCodeNoMatchingAuthPayload, types.RmcpStatusCodeNoMatchingIntegrityPayload, types.RmcpStatusCodeNoCipherSuiteMatch:
 		return fail(lifecycle.Invalid, "refuses cipher suite %d (%s): enable suite 17 or 3 on it, and in Config.CipherSuites: %w",
-			suite, describeStatus(status), errSuiteRefused)
+			suite, describeRMCPStatus(status), errSuiteRefused)
 	case types.RmcpStatusCodeUnauthorizedName, types.RmcpStatusCodeInvalidNameLength,
 		types.RmcpStatusCodeInvalidIntegrityCheckValue, types.RmcpStatusCodeUnauthorizedGUID:
-		return fail(lifecycle.Unauthenticated, "rejects user %q (%s): check the credential bmc/%s", user, describeStatus(status), bmc)
+		return fail(lifecycle.Unauthenticated, "rejects user %q (%s): check the credential bmc/%s", user, describeRMCPStatus(status), bmc)
 	case types.RmcpStatusCodeUnauthorizedRoleOfPriLevel, types.RmcpStatusCodeInvalidRole:
 		return fail(lifecycle.Denied, "does not give user %q this privilege level (%s): choose a lower Config.Privilege",
-			user, describeStatus(status))
+			user, describeRMCPStatus(status))
 	case types.RmcpStatusCodeNoResToCreateSess, types.RmcpStatusCodeNoResToCreateSessAtRole,
 		types.RmcpStatusCodeInvalidSessionID, types.RmcpStatusCodeInactiveSessionID:
 		return fail(lifecycle.Unavailable, "has no free session (%s): another session holds it; close that, or wait 60 s for it to expire",
-			describeStatus(status))
+			describeRMCPStatus(status))
 	default:
-		return fail(lifecycle.Unavailable, "does not open a session (%s): restart the BMC, or upgrade its firmware", describeStatus(status))
+		return fail(lifecycle.Unavailable, "does not open a session (%s): restart the BMC, or upgrade its firmware", describeRMCPStatus(status))
 	}
 }
 
@@ -54,8 +54,8 @@ var staleSessionStatuses = map[types.RmcpStatusCode]bool{
 	types.RmcpStatusCodeInvalidIntegrityCheckValue: true,
 }
 
-// describeStatus describes a status of session setup (IPMI v2.0, table 13-15).
-func describeStatus(status types.RmcpStatusCode) string {
+// describeRMCPStatus describes a status of session setup (IPMI v2.0, table 13-15).
+func describeRMCPStatus(status types.RmcpStatusCode) string {
 	return fmt.Sprintf("%s, RMCP+ status %#02x", strings.ToLower(status.String()), uint8(status))
 }
 

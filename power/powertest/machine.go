@@ -61,7 +61,7 @@ var _ power.Controller = (*Machine)(nil)
 
 // State implements power.Controller.
 func (m *Machine) State(ctx context.Context, _ power.BMC) (power.State, error) {
-	if _, err := m.recordCall(ctx, Call{Op: State}); err != nil {
+	if _, err := m.recordCallAndRunHook(ctx, Call{Op: State}); err != nil {
 		return "", err
 	}
 	m.mu.Lock()
@@ -71,7 +71,7 @@ func (m *Machine) State(ctx context.Context, _ power.BMC) (power.State, error) {
 
 // Do implements power.Controller. ActionCycle and ActionReset of a machine that is off are refused.
 func (m *Machine) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
-	effect, err := m.recordCall(ctx, Call{Op: Do, Action: a})
+	effect, err := m.recordCallAndRunHook(ctx, Call{Op: Do, Action: a})
 	if !effect {
 		return err
 	}
@@ -96,9 +96,9 @@ func (m *Machine) Do(ctx context.Context, bmc power.BMC, a power.Action) error {
 	return err
 }
 
-// Boot implements power.Controller.
-func (m *Machine) Boot(ctx context.Context, _ power.BMC) (power.Boot, error) {
-	if _, err := m.recordCall(ctx, Call{Op: Boot}); err != nil {
+// BootOverride implements power.Controller.
+func (m *Machine) BootOverride(ctx context.Context, _ power.BMC) (power.Boot, error) {
+	if _, err := m.recordCallAndRunHook(ctx, Call{Op: Boot}); err != nil {
 		return power.Boot{}, err
 	}
 	m.mu.Lock()
@@ -111,7 +111,7 @@ func (m *Machine) Boot(ctx context.Context, _ power.BMC) (power.Boot, error) {
 
 // SetBoot implements power.Controller.
 func (m *Machine) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {
-	effect, err := m.recordCall(ctx, Call{Op: SetBoot, Boot: b})
+	effect, err := m.recordCallAndRunHook(ctx, Call{Op: SetBoot, Boot: b})
 	if !effect {
 		return err
 	}
@@ -147,8 +147,8 @@ func (m *Machine) Calls(ops ...Op) []Call {
 	return out
 }
 
-// Actions returns the actions of Do so far.
-func (m *Machine) Actions() []power.Action {
+// RecordedActions returns the actions of Do so far.
+func (m *Machine) RecordedActions() []power.Action {
 	var out []power.Action
 	for _, c := range m.Calls(Do) {
 		out = append(out, c.Action)
@@ -156,8 +156,8 @@ func (m *Machine) Actions() []power.Action {
 	return out
 }
 
-// recordCall records a call and asks the hook about it.
-func (m *Machine) recordCall(ctx context.Context, c Call) (effect bool, err error) {
+// recordCallAndRunHook records a call and asks the hook about it.
+func (m *Machine) recordCallAndRunHook(ctx context.Context, c Call) (effect bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}

@@ -121,8 +121,8 @@ func (s suite) driveToState(want power.State) {
 	s.waitForState(want, string(a))
 }
 
-// assertKind fails the test unless err has one of the wanted kinds.
-func (s suite) assertKind(what string, err error, want ...lifecycle.Kind) {
+// assertErrorKind fails the test unless err has one of the wanted kinds.
+func (s suite) assertErrorKind(what string, err error, want ...lifecycle.Kind) {
 	s.Helper()
 	var e *lifecycle.Error
 	if !errors.As(err, &e) && !errors.Is(err, context.Canceled) {
@@ -139,8 +139,8 @@ func (s suite) assertKind(what string, err error, want ...lifecycle.Kind) {
 func (s suite) testInvalidArguments() {
 	s.Helper()
 	before := s.mustReadState()
-	s.assertKind("an unknown action", s.Controller.Do(s.Context(), s.BMC, "explode"), lifecycle.Invalid)
-	s.assertKind("an unknown device", s.Controller.SetBoot(s.Context(), s.BMC, power.Boot{Device: "toaster"}), lifecycle.Invalid)
+	s.assertErrorKind("an unknown action", s.Controller.Do(s.Context(), s.BMC, "explode"), lifecycle.Invalid)
+	s.assertErrorKind("an unknown device", s.Controller.SetBoot(s.Context(), s.BMC, power.Boot{Device: "toaster"}), lifecycle.Invalid)
 	if got := s.mustReadState(); got != before {
 		s.Errorf("an unknown action turned the machine %s", got)
 	}
@@ -165,12 +165,12 @@ func (s suite) testCycle() {
 	err := s.Controller.Do(s.Context(), s.BMC, power.ActionCycle)
 	switch {
 	case s.NoCycle:
-		s.assertKind("cycle", err, lifecycle.Invalid, lifecycle.Precondition)
+		s.assertErrorKind("cycle", err, lifecycle.Invalid, lifecycle.Precondition)
 		return
 	case s.CycleTurnsOn:
 		s.waitForState(power.On, "a cycle of a machine that was off")
 	default:
-		s.assertKind("cycle of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
+		s.assertErrorKind("cycle of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
 		s.waitForState(power.Off, "a refused cycle")
 	}
 	s.driveToState(power.On)
@@ -186,7 +186,7 @@ func (s suite) testReset() {
 	s.driveToState(power.Off)
 	err := s.Controller.Do(s.Context(), s.BMC, power.ActionReset)
 	if !s.ResetIgnored {
-		s.assertKind("reset of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
+		s.assertErrorKind("reset of a machine that is off", err, lifecycle.Precondition, lifecycle.Unknown)
 	}
 	s.waitForState(power.Off, "a reset of a machine that was off")
 }
@@ -231,7 +231,7 @@ func (s suite) assertBootRoundTrip(want power.Boot) {
 	for end := time.Now().Add(s.Timeout); ; time.Sleep(s.PollInterval) {
 		isLast := time.Now().After(end)
 		var err error
-		if got, err = s.Controller.Boot(s.Context(), s.BMC); err != nil {
+		if got, err = s.Controller.BootOverride(s.Context(), s.BMC); err != nil {
 			s.Errorf("Boot after SetBoot(%v): %v", want, err)
 			return
 		}
@@ -251,8 +251,8 @@ func (s suite) testCanceledContext() {
 	ctx, cancel := context.WithCancel(s.Context())
 	cancel()
 	_, err := s.Controller.State(ctx, s.BMC)
-	s.assertKind("State under a canceled context", err, lifecycle.Canceled)
-	s.assertKind("Do under a canceled context", s.Controller.Do(ctx, s.BMC, power.ActionOff), lifecycle.Canceled)
+	s.assertErrorKind("State under a canceled context", err, lifecycle.Canceled)
+	s.assertErrorKind("Do under a canceled context", s.Controller.Do(ctx, s.BMC, power.ActionOff), lifecycle.Canceled)
 	if got := s.mustReadState(); got != power.On {
 		s.Errorf("a command under a canceled context turned the machine %s", got)
 	}
@@ -311,7 +311,7 @@ func (s suite) checkSetBoot(b power.Boot, wait []power.Option) error {
 	s.Helper()
 	err := power.SetBoot(s.Context(), s.Controller, s.BMC, b, wait...)
 	if s.LosesBoot || s.OnlyPersist {
-		s.assertKind("power.SetBoot on a BMC that keeps something else", err, lifecycle.Unavailable)
+		s.assertErrorKind("power.SetBoot on a BMC that keeps something else", err, lifecycle.Unavailable)
 		return nil
 	}
 	return err
@@ -323,7 +323,7 @@ func (s suite) testUnreachableBMC() {
 	ctx, cancel := context.WithTimeout(s.Context(), s.Timeout)
 	defer cancel()
 	_, err := s.Controller.State(ctx, s.UnreachableBMC)
-	s.assertKind("State where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
+	s.assertErrorKind("State where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
 	err = s.Controller.Do(ctx, s.UnreachableBMC, power.ActionOff)
-	s.assertKind("Do where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
+	s.assertErrorKind("Do where nobody answers", err, lifecycle.Unavailable, lifecycle.Timeout)
 }

@@ -37,7 +37,7 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "unknown action %q", string(a))
 	}
 	return c.withSession(ctx, op, bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readSystem(ctx)
+		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}
@@ -53,7 +53,7 @@ func (c *Controller) Do(ctx context.Context, bmc power.BMC, a power.Action) erro
 			request{method: http.MethodPost, path: target, body: map[string]string{"ResetType": word}})
 		switch {
 		case err == nil && answer.status == http.StatusAccepted:
-			return t.pollTask(ctx, answer)
+			return t.checkTaskFailsEarly(ctx, answer)
 		case (answer.status == http.StatusConflict || answer.status == http.StatusBadRequest) && isAlreadyInState(a, before):
 			return nil
 		}
@@ -112,8 +112,8 @@ func (t *session) readAllowedResetTypes(ctx context.Context, link string) (liste
 	return listed, known, nil
 }
 
-// pollTask polls the monitor of a task for a short time, and returns an error if the task failed.
-func (t *session) pollTask(ctx context.Context, accepted response) error {
+// checkTaskFailsEarly polls the monitor of a task for a short time, and returns an error if the task failed.
+func (t *session) checkTaskFailsEarly(ctx context.Context, accepted response) error {
 	path, err := resolveLocalLink(accepted.header.Get("Location"), t.addr)
 	if err != nil {
 		return nil // the command was accepted; the monitor is optional
@@ -128,7 +128,7 @@ func (t *session) pollTask(ctx context.Context, accepted response) error {
 		case a.status > 299 && a.status != http.StatusServiceUnavailable:
 			return t.errorf(lifecycle.Unknown, "the BMC at %s accepted the command and failed with %d%s: look before you send it again", t.addr, a.status, t.redactedErrorText(a))
 		}
-		o, err := parseDocument(a.body)
+		o, err := parseStrictJSONObject(a.body)
 		if err != nil && a.status == http.StatusAccepted {
 			continue
 		}
@@ -145,8 +145,8 @@ func (t *session) pollTask(ctx context.Context, accepted response) error {
 	return nil
 }
 
-// canTryOtherVariant reports whether err is a refusal after which another form can be tried.
-func canTryOtherVariant(err error) bool {
+// canTryNextBootPatch reports whether err is a refusal after which another form can be tried.
+func canTryNextBootPatch(err error) bool {
 	switch lifecycle.KindOf(err) {
 	case lifecycle.Invalid, lifecycle.Conflict, lifecycle.NotFound:
 		return !errors.Is(err, errTooLarge)

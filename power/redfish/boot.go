@@ -14,13 +14,13 @@ import (
 // bootTargets are the values of BootSourceOverrideTarget (DSP0268, ComputerSystem.BootSource).
 var bootTargets = map[power.Device]string{power.DeviceNone: "None", power.PXE: "Pxe", power.Disk: "Hdd"}
 
-// Boot reads the boot override of the machine's ComputerSystem, or the one in its @Redfish.Settings object that applies from the
+// BootOverride reads the boot override of the machine's ComputerSystem, or the one in its @Redfish.Settings object that applies from the
 // next reset. A disabled override means none. Devices without a constant in package power have the BMC's name in lower case.
 // Kinds as for [Controller.State], and Invalid for a BMC without a boot override.
-func (c *Controller) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error) {
+func (c *Controller) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
 	var kept power.Boot
 	err := c.withSession(ctx, "redfish.Boot", bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readSystem(ctx)
+		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}
@@ -34,15 +34,15 @@ func (c *Controller) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error
 // only if the System has none.
 func (t *session) readBootOverride(ctx context.Context, m resource) (power.Boot, error) {
 	shown := m.jsonObject.getObject("Boot")
-	own, _ := decodeBoot(shown)
-	if settings := settingsLink(m); settings != "" && (t.usesSettingsObject || own.Device == power.DeviceNone) {
+	own, _ := decodeBootOverride(shown)
+	if settings := pendingSettingsLink(m); settings != "" && (t.usesSettingsObject || own.Device == power.DeviceNone) {
 		pending, err := t.readLinkedResource(ctx, settings)
-		if err != nil && !isAbsent(err) {
+		if err != nil && !isResourceMissing(err) {
 			return own, err
 		}
 		shown = applyPendingSettings(shown, pending.jsonObject.getObject("Boot"))
 	}
-	kept, ok := decodeBoot(shown)
+	kept, ok := decodeBootOverride(shown)
 	if !ok {
 		return kept, t.errorf(lifecycle.Invalid, "the BMC at %s has no boot override: use another transport", t.addr)
 	}
@@ -61,18 +61,18 @@ func applyPendingSettings(current, pending jsonObject) jsonObject {
 	return next
 }
 
-// isAbsent reports whether a read failed because the BMC lacks the resource that it links to.
-func isAbsent(err error) bool {
+// isResourceMissing reports whether a read failed because the BMC lacks the resource that it links to.
+func isResourceMissing(err error) bool {
 	kind := lifecycle.KindOf(err)
 	return kind == lifecycle.NotFound || kind == lifecycle.Invalid
 }
 
-func settingsLink(m resource) string {
+func pendingSettingsLink(m resource) string {
 	return m.jsonObject.getObject("@Redfish.Settings").getObject("SettingsObject").getString("@odata.id")
 }
 
-// decodeBoot reads the property Boot; ok is false if that does not tell whether there is an override.
-func decodeBoot(boot jsonObject) (b power.Boot, ok bool) {
+// decodeBootOverride reads the property Boot; ok is false if that does not tell whether there is an override.
+func decodeBootOverride(boot jsonObject) (b power.Boot, ok bool) {
 	_, hasTarget := boot["BootSourceOverrideTarget"]
 	_, hasEnabled := boot["BootSourceOverrideEnabled"]
 	target, enabled := boot.getString("BootSourceOverrideTarget"), boot.getString("BootSourceOverrideEnabled")
@@ -133,7 +133,7 @@ func (c *Controller) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) e
 		return lifecycle.Errorf(lifecycle.Invalid, op, bmc.String(), "cannot ask a BMC to boot from %q: want none, pxe or disk", string(b.Device))
 	}
 	return c.withSession(ctx, op, bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readSystem(ctx)
+		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}
@@ -152,9 +152,9 @@ type bootResource struct {
 	settings bool
 }
 
-func (t *session) bootResources(m resource) []bootResource {
+func (t *session) bootPatchTargets(m resource) []bootResource {
 	all := []bootResource{{path: m.path}}
-	if link := settingsLink(m); link != "" {
+	if link := pendingSettingsLink(m); link != "" {
 		if path, err := resolveLocalLink(link, t.addr); err == nil {
 			all = append(all, bootResource{path, true})
 		}
@@ -169,9 +169,9 @@ func (t *session) bootResources(m resource) []bootResource {
 func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) error {
 	var refusals []string
 	accepted := false
-	for _, p := range t.bootResources(m) {
+	for _, p := range t.bootPatchTargets(m) {
 		for _, o := range bootPatchVariants(b) {
-			err := t.patchBoot(ctx, p.path, o)
+			err := t.patchBootOverride(ctx, p.path, o)
 			switch {
 			case err == nil:
 				accepted = true
@@ -179,13 +179,13 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 				return err
 			case accepted:
 				return nil // an earlier form was accepted, perhaps in part; the caller reads it back
-			case canTryOtherVariant(err):
+			case canTryNextBootPatch(err):
 				refusals = append(refusals, err.Error())
 				continue
 			default:
 				return err
 			}
-			if t.hasBootOverride(ctx, m, p, b) {
+			if t.bootOverrideWasApplied(ctx, m, p, b) {
 				t.usesSettingsObject = p.settings
 				return nil
 			}
@@ -198,15 +198,15 @@ func (t *session) tryBootPatches(ctx context.Context, m resource, b power.Boot) 
 	return t.errorf(lifecycle.Invalid, "the BMC refuses the boot override in every form, use another transport: %s", strings.Join(refusals, "; "))
 }
 
-// hasBootOverride reports whether the override can be read back.
-func (t *session) hasBootOverride(ctx context.Context, m resource, p bootResource, b power.Boot) bool {
+// bootOverrideWasApplied reports whether the override can be read back.
+func (t *session) bootOverrideWasApplied(ctx context.Context, m resource, p bootResource, b power.Boot) bool {
 	r, err := t.readResource(ctx, p.path)
-	kept, ok := decodeBoot(applyPendingSettings(m.jsonObject.getObject("Boot"), r.jsonObject.getObject("Boot")))
+	kept, ok := decodeBootOverride(applyPendingSettings(m.jsonObject.getObject("Boot"), r.jsonObject.getObject("Boot")))
 	return err == nil && ok && kept.Matches(b)
 }
 
-// patchBoot writes an override, with an ETag if the BMC requires one (DSP0266, ETags).
-func (t *session) patchBoot(ctx context.Context, path string, o bootPatch) error {
+// patchBootOverride writes an override, with an ETag if the BMC requires one (DSP0266, ETags).
+func (t *session) patchBootOverride(ctx context.Context, path string, o bootPatch) error {
 	const what = "the boot override"
 	r := request{method: http.MethodPatch, path: path, body: map[string]any{"Boot": o}}
 	a, err := t.sendCommand(ctx, what, r)

@@ -22,8 +22,8 @@ const (
 // jsonObject is a JSON object as a BMC sent it. Names are case-sensitive; encoding/json would let "powerstate" overwrite "PowerState".
 type jsonObject map[string]any
 
-// parseDocument reads one JSON object. Duplicate names and deep nesting are refused.
-func parseDocument(body []byte) (jsonObject, error) {
+// parseStrictJSONObject reads one JSON object. Duplicate names and deep nesting are refused.
+func parseStrictJSONObject(body []byte) (jsonObject, error) {
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.UseNumber()
 	first, err := dec.Token()
@@ -160,4 +160,4 @@ func isRedfishPath(p string) bool {
 }
 
 // sanitizeLine shortens text from a BMC to one printable line.
-func sanitizeLine(s string) string { return printable.Line(s, 300) }
+func sanitizeLine(s string) string { return printable.SanitizeLine(s, 300) }

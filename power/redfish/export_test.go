@@ -7,11 +7,11 @@ import (
 
 // DecodeSystem reads the boot override of a ComputerSystem; ok is false where the document is refused, or has none.
 func DecodeSystem(body []byte) (b power.Boot, state power.State, ok bool) {
-	o, err := parseDocument(body)
+	o, err := parseStrictJSONObject(body)
 	if err != nil {
 		return b, "", false
 	}
-	b, ok = decodeBoot(o.getObject("Boot"))
+	b, ok = decodeBootOverride(o.getObject("Boot"))
 	return b, powerStateOf(o), ok
 }
 
@@ -20,6 +20,6 @@ func ResolveLocalLink(link, addr string) (string, error) { return resolveLocalLi
 
 // RedactedErrorText returns the text that an error would quote from this response body.
 func RedactedErrorText(body []byte) string {
-	t := &session{peer: &peer{}, cred: &bmcpeer.Login{}}
+	t := &session{peer: &peer{}, cred: &bmcpeer.CachedCredential{}}
 	return t.redactedErrorText(response{body: body})
 }

@@ -68,7 +68,7 @@ func readAllStates(ctx context.Context, ctl power.Controller, all []power.BMC) e
 // countConnections returns the number of open connections, and of the BMCs that have had several at once.
 func (f *fleet) countConnections() (now, crowded int) {
 	for _, s := range f.redfish {
-		n, m := s.Connections()
+		n, m := s.ConnectionCounts()
 		if now += n; m > 1 {
 			crowded++
 		}
@@ -210,7 +210,7 @@ func TestCanceledCallReturnsAtOnce(t *testing.T) {
 			err := r.ctl.Do(ctx, r.bmc, power.ActionOff)
 			require.Equal(t, tt.want, lifecycle.KindOf(err), "%v", err)
 			require.Less(t, time.Since(start), 15*time.Second, "the timeout is 20 s")
-			require.Zero(t, r.srv.Sessions(), "closed all the same")
+			require.Zero(t, r.srv.SessionCount(), "closed all the same")
 		})
 	}
 }
@@ -245,7 +245,7 @@ func TestInvalid(t *testing.T) {
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.ErrorIs(t, ctl.Do(t.Context(), bmc, power.ActionOn), lifecycle.Invalid)
 			require.ErrorIs(t, ctl.SetBoot(t.Context(), bmc, power.Boot{Device: power.PXE}), lifecycle.Invalid)
-			_, err = ctl.Boot(t.Context(), bmc)
+			_, err = ctl.BootOverride(t.Context(), bmc)
 			require.ErrorIs(t, err, lifecycle.Invalid)
 			require.NoError(t, ctl.Close())
 		})
@@ -320,7 +320,7 @@ func TestFallbackToIPMI(t *testing.T) {
 				require.NoError(t, err)
 				return a.Port
 			}
-			first := redfish.New(redfish.Config{Credentials: rf.vault, Roots: rf.srv.Roots(), Port: port(rf.srv.Addr())})
+			first := redfish.New(redfish.Config{Credentials: rf.vault, Roots: rf.srv.RootCAs(), Port: port(rf.srv.Addr())})
 			defer first.Close()
 			ctl := power.Fallback(first, ipmi.New(ipmi.Config{Credentials: rf.vault, Port: port(srv.Addr())}))
 			served := map[string]string{}
@@ -336,7 +336,7 @@ func TestFallbackToIPMI(t *testing.T) {
 			require.Equal(t, tt.boot, served["SetBoot"])
 			require.Equal(t, tt.boot, served["Boot"], "read by who wrote it")
 			require.Equal(t, tt.off, served["off"])
-			require.Equal(t, actionList(power.ActionOff, power.ActionOn), m.Actions())
+			require.Equal(t, actionList(power.ActionOff, power.ActionOn), m.RecordedActions())
 		})
 	}
 	t.Run("conforms", func(t *testing.T) {
@@ -368,8 +368,8 @@ func (e redirectingController) Do(ctx context.Context, bmc power.BMC, a power.Ac
 	return e.Controller.Do(ctx, e.redirectedBMC(bmc), a)
 }
 
-func (e redirectingController) Boot(ctx context.Context, bmc power.BMC) (power.Boot, error) {
-	return e.Controller.Boot(ctx, e.redirectedBMC(bmc))
+func (e redirectingController) BootOverride(ctx context.Context, bmc power.BMC) (power.Boot, error) {
+	return e.Controller.BootOverride(ctx, e.redirectedBMC(bmc))
 }
 
 func (e redirectingController) SetBoot(ctx context.Context, bmc power.BMC, b power.Boot) error {

@@ -63,7 +63,7 @@ type Controller struct {
 	cfg       Config
 	configErr error // returned by every operation
 
-	peers bmcpeer.Table[peer]
+	peers bmcpeer.PeerTable[peer]
 }
 
 var _ power.Controller = (*Controller)(nil)
@@ -118,11 +118,11 @@ func (cfg Config) validate() error {
 			}
 		}
 	}
-	return cfg.checkHTTP(invalid)
+	return cfg.checkTransportVerifiesTLS(invalid)
 }
 
-// checkHTTP refuses a transport that does not verify certificates.
-func (cfg Config) checkHTTP(invalid func(string, ...any) error) error {
+// checkTransportVerifiesTLS refuses a transport that does not verify certificates.
+func (cfg Config) checkTransportVerifiesTLS(invalid func(string, ...any) error) error {
 	if cfg.HTTP == nil || cfg.HTTP.Transport == nil {
 		return nil
 	}

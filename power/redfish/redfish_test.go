@@ -93,15 +93,15 @@ func newBMCFixture(t *testing.T, m *powertest.Machine, p fakebmc.Personality, ch
 	})
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, r.srv.Close()) })
-	cfg := redfish.Config{Credentials: r.vault, Roots: r.srv.Roots()}
+	cfg := redfish.Config{Credentials: r.vault, Roots: r.srv.RootCAs()}
 	for _, f := range change {
 		f(&cfg)
 	}
 	r.ctl = redfish.New(cfg)
 	t.Cleanup(func() {
 		require.NoError(t, r.ctl.Close())
-		require.Zero(t, r.srv.Sessions(), "no session stays")
-		require.Eventually(t, func() bool { now, _ := r.srv.Connections(); return now == 0 }, time.Minute, time.Millisecond, "no connection stays")
+		require.Zero(t, r.srv.SessionCount(), "no session stays")
+		require.Eventually(t, func() bool { now, _ := r.srv.ConnectionCounts(); return now == 0 }, time.Minute, time.Millisecond, "no connection stays")
 	})
 	r.bmc = power.BMC{Name: name, Host: r.srv.Addr()}
 	return r
@@ -181,7 +181,7 @@ func TestConformance(t *testing.T) {
 				h.UnreachableBMC = power.BMC{Name: name, Host: silent.Addr().String()}
 			}
 			powertest.Run(t, h)
-			_, most := r.srv.Connections()
+			_, most := r.srv.ConnectionCounts()
 			require.LessOrEqual(t, most, 2, "one connection; another while a closed one is still counted")
 		})
 	}
@@ -249,7 +249,7 @@ func TestSetBootTriesVariantsInOrder(t *testing.T) {
 				t.Errorf("writes (-want +got):\n%s", diff)
 			}
 			if err == nil && tt.personality.WriteDelay == 0 {
-				kept, err := r.ctl.Boot(t.Context(), r.bmc)
+				kept, err := r.ctl.BootOverride(t.Context(), r.bmc)
 				require.NoError(t, err)
 				require.Equal(t, power.Boot{Device: power.PXE, EFI: true}, kept)
 			}
@@ -262,20 +262,20 @@ func TestPendingBoot(t *testing.T) {
 	r := newBMCFixture(t, &powertest.Machine{}, fakebmc.Personality{WantsSettings: true})
 	want := power.Boot{Device: power.Disk, EFI: true, Persistent: true}
 	require.NoError(t, power.SetBoot(t.Context(), r.ctl, r.bmc, want, quick...))
-	own, err := r.machine.Boot(t.Context(), r.bmc)
+	own, err := r.machine.BootOverride(t.Context(), r.bmc)
 	require.NoError(t, err)
 	require.Equal(t, power.DeviceNone, own.Device, "not before the reset")
 
-	other := redfish.New(redfish.Config{Credentials: r.vault, Roots: r.srv.Roots()})
+	other := redfish.New(redfish.Config{Credentials: r.vault, Roots: r.srv.RootCAs()})
 	defer other.Close()
-	kept, err := other.Boot(t.Context(), r.bmc)
+	kept, err := other.BootOverride(t.Context(), r.bmc)
 	require.NoError(t, err)
 	require.Equal(t, want, kept)
 	require.NoError(t, power.TurnOn(t.Context(), r.ctl, r.bmc, quick...))
-	own, err = r.machine.Boot(t.Context(), r.bmc)
+	own, err = r.machine.BootOverride(t.Context(), r.bmc)
 	require.NoError(t, err)
 	require.Equal(t, want, own)
-	kept, err = other.Boot(t.Context(), r.bmc)
+	kept, err = other.BootOverride(t.Context(), r.bmc)
 	require.NoError(t, err)
 	require.Equal(t, want, kept)
 }
@@ -328,7 +328,7 @@ func TestPersonality(t *testing.T) {
 		{name: "session only, cycle", personality: fakebmc.Personality{SessionOnly: true, Sessions: 1}, machine: on(), do: power.Cycle, sent: actionList(power.ActionOff, power.ActionOn)},
 		{name: "slow, off", personality: fakebmc.Personality{ResponseDelay: 20 * time.Millisecond}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
 		{name: "no ForceOff, off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, kind: lifecycle.Invalid, message: "it offers On, GracefulShutdown"},
-		{name: "no ForceOff, soft off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftOnly()}, sent: actionList(power.ActionSoftOff)},
+		{name: "no ForceOff, soft off", personality: fakebmc.Personality{ResetTypes: []string{"On", "GracefulShutdown"}}, machine: on(), do: power.TurnOff, opts: []power.Option{power.WithSoftShutdownOnly()}, sent: actionList(power.ActionSoftOff)},
 		{name: "503 while it boots, off", personality: fakebmc.Personality{Booting: 2}, machine: on(), do: power.TurnOff, sent: actionList(power.ActionOff)},
 		{name: "503 for long, off", personality: fakebmc.Personality{Booting: 1 << 30}, machine: on(), do: power.TurnOff, opts: short, kind: lifecycle.Timeout, message: "it never reported its state"},
 		{name: "null and PoweringOn, on", personality: fakebmc.Personality{PowerStates: []string{"null", "PoweringOn", "null"}}, machine: off(), do: power.TurnOn, sent: actionList(power.ActionOn)},
@@ -345,11 +345,11 @@ func TestPersonality(t *testing.T) {
 				if tt.message != "" {
 					require.ErrorContains(t, err, tt.message)
 				}
-				if diff := cmp.Diff(tt.sent, tt.machine.Actions()); diff != "" {
+				if diff := cmp.Diff(tt.sent, tt.machine.RecordedActions()); diff != "" {
 					t.Errorf("what the machine was told (-want +got):\n%s", diff)
 				}
 				require.NoError(t, ctl.Close())
-				require.Zero(t, v.Sessions(), "no session stays")
+				require.Zero(t, v.SessionCount(), "no session stays")
 			})
 		})
 	}
@@ -367,14 +367,14 @@ func TestLostAnswer(t *testing.T) {
 			err := r.ctl.Do(t.Context(), r.bmc, tt.action)
 			require.Equal(t, lifecycle.Unknown, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, "look before you send it again")
-			require.Equal(t, actionList(tt.action), m.Actions())
+			require.Equal(t, actionList(tt.action), m.RecordedActions())
 		})
 	}
 	t.Run("resolved", func(t *testing.T) {
 		m := &powertest.Machine{Initial: power.On, Hook: dropFirstResponse(powertest.Do)}
 		r := newBMCFixture(t, m, fakebmc.Personality{})
 		require.NoError(t, power.TurnOff(t.Context(), r.ctl, r.bmc, quick...))
-		require.Equal(t, actionList(power.ActionOff), m.Actions())
+		require.Equal(t, actionList(power.ActionOff), m.RecordedActions())
 	})
 	t.Run("boot override", func(t *testing.T) {
 		m := &powertest.Machine{Hook: dropFirstResponse(powertest.SetBoot)}
@@ -424,7 +424,7 @@ func TestErrorKinds(t *testing.T) {
 			r := newBMCFixture(t, m, fakebmc.Personality{})
 			err := r.ctl.Do(t.Context(), r.bmc, power.ActionOff)
 			require.Equal(t, want, lifecycle.KindOf(err), "%v", err)
-			require.Len(t, m.Actions(), 1, "a command is sent once")
+			require.Len(t, m.RecordedActions(), 1, "a command is sent once")
 		})
 	}
 }
@@ -509,7 +509,7 @@ func TestLoginIsRenewed(t *testing.T) {
 		}}
 		r = newBMCFixture(t, m, fakebmc.Personality{}, func(c *redfish.Config) { c.Auth = redfish.Session })
 		require.NoError(t, r.ctl.Do(t.Context(), r.bmc, power.ActionOff))
-		require.Equal(t, actionList(power.ActionOff), m.Actions(), "the refused one had no effect")
+		require.Equal(t, actionList(power.ActionOff), m.RecordedActions(), "the refused one had no effect")
 	})
 	t.Run("no session left", func(t *testing.T) {
 		r := newBMCFixture(t, &powertest.Machine{Initial: power.On}, fakebmc.Personality{SessionOnly: true, Sessions: 1})
@@ -554,7 +554,7 @@ func TestReconnectAfterBMCRestart(t *testing.T) {
 			err = ctl.Do(t.Context(), bmc, power.ActionOn)
 			require.Equal(t, lifecycle.Denied, lifecycle.KindOf(err), "%v", err)
 			require.ErrorContains(t, err, "Config.Pins")
-			require.Equal(t, actionList(power.ActionOff), m.Actions())
+			require.Equal(t, actionList(power.ActionOff), m.RecordedActions())
 		})
 	}
 }

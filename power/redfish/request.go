@@ -125,8 +125,8 @@ func (t *session) buildRequest(ctx context.Context, r request) (*http.Request, e
 	return req, nil
 }
 
-// readObject reads a resource, and retries when the BMC is busy.
-func (t *session) readObject(ctx context.Context, path string) (jsonObject, response, error) {
+// getJSONObject reads a resource, and retries when the BMC is busy.
+func (t *session) getJSONObject(ctx context.Context, path string) (jsonObject, response, error) {
 	return t.getWithRetry(ctx, request{method: http.MethodGet, path: path}, t.sendAuthenticated)
 }
 
@@ -148,7 +148,7 @@ func (t *session) getWithRetry(ctx context.Context, r request, send func(context
 	if media, _, err := mime.ParseMediaType(a.header.Get("Content-Type")); err == nil && media != "application/json" {
 		return nil, a, t.errorf(lifecycle.Invalid, "the BMC at %s answers for %s with %s instead of JSON: check that this is its address", t.addr, r.path, sanitizeLine(media))
 	}
-	if o, err = parseDocument(a.body); err != nil {
+	if o, err = parseStrictJSONObject(a.body); err != nil {
 		return nil, a, t.errorf(lifecycle.Invalid, "the BMC at %s, asked for %s: %w: check that this is its address, or upgrade its firmware", t.addr, r.path, err)
 	}
 	return o, a, nil
@@ -232,10 +232,10 @@ func (t *session) statusError(what string, a response, command bool) error {
 		how = "does not say whether it did"
 	}
 	status := fmt.Sprintf("%d %s", a.status, http.StatusText(a.status))
-	return t.errorf(kind, "the BMC at %s %s %s: %s%s%s", t.addr, how, what, status, t.redactedErrorText(a), adviceForKind(kind))
+	return t.errorf(kind, "the BMC at %s %s %s: %s%s%s", t.addr, how, what, status, t.redactedErrorText(a), adviceForErrorKind(kind))
 }
 
-func adviceForKind(kind lifecycle.Kind) string {
+func adviceForErrorKind(kind lifecycle.Kind) string {
 	switch kind {
 	case lifecycle.Unknown:
 		return "; look before you send it again"
@@ -290,7 +290,7 @@ func (m errorMessage) shortID() string { return m.id[strings.LastIndex(m.id, "."
 
 // errorMessages returns the messages in a BMC's error response.
 func (a response) errorMessages() (all []errorMessage) {
-	o, err := parseDocument(a.body)
+	o, err := parseStrictJSONObject(a.body)
 	if err != nil {
 		return nil
 	}

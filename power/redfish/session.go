@@ -20,7 +20,7 @@ const (
 // session is the state of one operation on one BMC. It belongs to the goroutine that has acquired the peer.
 type session struct {
 	*peer
-	cred *bmcpeer.Login
+	cred *bmcpeer.CachedCredential
 	cfg  Config
 	op   string
 	bmc  power.BMC
@@ -46,7 +46,7 @@ func (c *Controller) withSession(ctx context.Context, op string, bmc power.BMC, 
 	defer cancel()
 
 	t := &session{peer: &p.State, cred: &p.Login, cfg: c.cfg, op: op, bmc: bmc}
-	if err := t.cred.Load(ctx, c.cfg.Credentials, op, bmc, checkCredential); err != nil {
+	if err := t.cred.Load(ctx, c.cfg.Credentials, op, bmc, validateUsername); err != nil {
 		return err
 	}
 	defer t.logout(ctx)
@@ -61,7 +61,7 @@ func (t *session) errorf(kind lifecycle.Kind, format string, args ...any) error 
 	return lifecycle.Errorf(kind, t.op, t.bmc.String(), format, args...)
 }
 
-func checkCredential(name string, c lifecycle.Credential) error {
+func validateUsername(name string, c lifecycle.Credential) error {
 	if c.Username == "" || len(c.Username) > maxUsernameLen || strings.ContainsAny(c.Username, ":\x00\r\n") {
 		return fmt.Errorf("the user name of %s is empty, too long, or has a character that HTTP does not allow", name)
 	}
@@ -142,7 +142,7 @@ func (t *session) loginWithNewPassword(ctx context.Context, refused error) error
 
 // refreshCredential looks up a newer password, and returns refused if there is none.
 func (t *session) refreshCredential(ctx context.Context, refused error) error {
-	if t.cred.Renew(ctx) {
+	if t.cred.RefetchAfterRejection(ctx) {
 		return nil
 	}
 	return refused
@@ -169,7 +169,7 @@ func offersBasic(h http.Header) bool {
 func (t *session) login(ctx context.Context) error {
 	path := t.sessionsPath
 	if path == "" {
-		if err := t.readServiceRoot(ctx); err != nil {
+		if err := t.discoverServicePaths(ctx); err != nil {
 			return err
 		}
 		path = t.sessionsPath
@@ -191,7 +191,7 @@ func (t *session) login(ctx context.Context) error {
 			t.addr, a.status, t.redactedErrorText(a))
 	}
 	link := a.header.Get("Location")
-	if o, err := parseDocument(a.body); link == "" && err == nil {
+	if o, err := parseStrictJSONObject(a.body); link == "" && err == nil {
 		link = o.getString("@odata.id")
 	}
 	session, err := resolveLocalLink(link, t.addr)

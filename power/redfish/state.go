@@ -14,7 +14,7 @@ import (
 func (c *Controller) State(ctx context.Context, bmc power.BMC) (power.State, error) {
 	var state power.State
 	err := c.withSession(ctx, "redfish.State", bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readSystem(ctx)
+		m, err := t.readComputerSystem(ctx)
 		if err != nil {
 			return err
 		}

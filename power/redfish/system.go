@@ -20,8 +20,8 @@ type resource struct {
 	jsonObject
 }
 
-// readServiceRoot reads the service root, which needs no authentication.
-func (t *session) readServiceRoot(ctx context.Context) error {
+// discoverServicePaths reads the service root, which needs no authentication.
+func (t *session) discoverServicePaths(ctx context.Context) error {
 	o, a, err := t.getWithRetry(ctx, request{method: http.MethodGet, path: rootPath, anonymous: true}, t.sendOnce)
 	switch {
 	case a.status == http.StatusNotFound:
@@ -47,8 +47,8 @@ func (t *session) readServiceRoot(ctx context.Context) error {
 	return nil
 }
 
-// readSystem reads the ComputerSystem of the machine: see Config.Systems.
-func (t *session) readSystem(ctx context.Context) (resource, error) {
+// readComputerSystem reads the ComputerSystem of the machine: see Config.Systems.
+func (t *session) readComputerSystem(ctx context.Context) (resource, error) {
 	if t.systemPath != "" {
 		r, err := t.readResource(ctx, t.systemPath)
 		if lifecycle.KindOf(err) != lifecycle.NotFound {
@@ -56,10 +56,10 @@ func (t *session) readSystem(ctx context.Context) (resource, error) {
 		}
 		t.systemPath, t.usesSettingsObject = "", false // the path has changed, for example after a firmware upgrade
 	}
-	if err := t.readServiceRoot(ctx); err != nil {
+	if err := t.discoverServicePaths(ctx); err != nil {
 		return resource{}, err
 	}
-	o, _, err := t.readObject(ctx, t.systemsPath)
+	o, _, err := t.getJSONObject(ctx, t.systemsPath)
 	if err != nil {
 		return resource{}, err
 	}
@@ -136,7 +136,7 @@ func describeSystem(o jsonObject) string {
 
 // readResource reads one resource with its ETag.
 func (t *session) readResource(ctx context.Context, path string) (resource, error) {
-	o, a, err := t.readObject(ctx, path)
+	o, a, err := t.getJSONObject(ctx, path)
 	if err != nil {
 		return resource{}, err
 	}

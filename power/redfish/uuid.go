@@ -13,7 +13,7 @@ var _ power.Identifier = (*Controller)(nil)
 func (c *Controller) SystemUUID(ctx context.Context, bmc power.BMC) (string, error) {
 	var id string
 	err := c.withSession(ctx, "redfish.SystemUUID", bmc, func(ctx context.Context, t *session) error {
-		m, err := t.readSystem(ctx)
+		m, err := t.readComputerSystem(ctx)
 		if err == nil {
 			id = sanitizeLine(m.getString("UUID"))
 		}

@@ -109,7 +109,7 @@ func TestOverrideWaitsForPOST(t *testing.T) {
 	} {
 		withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
 			require.NoError(t, power.SetBoot(t.Context(), v.newController(), v.bmc, pxe), p.Busy.MessageID)
-			kept, err := m.Boot(t.Context(), v.bmc)
+			kept, err := m.BootOverride(t.Context(), v.bmc)
 			require.NoError(t, err)
 			require.Equal(t, pxe, kept)
 		})
@@ -124,8 +124,8 @@ func TestRefusedShutdownIsForced(t *testing.T) {
 	p := busyPersonality("GracefulShutdown", 400, "iLO.2.15.InvalidOperationForSystemState")
 	withVendor(t, p, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
 		began := time.Now()
-		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc, power.WithSoftFirst(time.Minute)))
-		require.Equal(t, actionList(power.ActionOff), m.Actions())
+		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc, power.WithSoftShutdownFirst(time.Minute)))
+		require.Equal(t, actionList(power.ActionOff), m.RecordedActions())
 		require.Greater(t, time.Since(began), time.Minute)
 	})
 }
@@ -157,8 +157,8 @@ func TestClearWithoutTargetNone(t *testing.T) {
 func TestBladeShutsDownCleanly(t *testing.T) {
 	blade := fakebmc.Personality{ResetTypes: []string{"On", "ForceOff", "Off"}}
 	withVendor(t, blade, func(t *testing.T, v *vendorBMC, m *powertest.Machine) {
-		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc, power.WithSoftFirst(time.Minute)))
-		require.Equal(t, actionList(power.ActionSoftOff), m.Actions())
+		require.NoError(t, power.TurnOff(t.Context(), v.newController(), v.bmc, power.WithSoftShutdownFirst(time.Minute)))
+		require.Equal(t, actionList(power.ActionSoftOff), m.RecordedActions())
 	})
 }
 

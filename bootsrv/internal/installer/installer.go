@@ -21,19 +21,19 @@ var detectScript string
 //go:embed scripts/install.sh
 var installScript string
 
-// DetectScript returns a script that detects the machine's CPU and system, and requests the installer for them from the server at the URL base.
-func DetectScript(base string) []byte {
-	return BuildScript(commonScript+"\n"+detectScript, "base", base)
+// PlatformDetectionScript returns a script that detects the machine's CPU and system, and requests the installer for them from the server at the URL base.
+func PlatformDetectionScript(base string) []byte {
+	return BuildScriptWithVariables(commonScript+"\n"+detectScript, "base", base)
 }
 
 // InstallScript returns a script that downloads the named packages from the server at the URL base, and installs them.
 func InstallScript(base string, m Target, names []string) []byte {
-	return BuildScript(commonScript+"\n"+installScript,
+	return BuildScriptWithVariables(commonScript+"\n"+installScript,
 		"base", base, "cpu", m.CPU, "os", m.OS, "pkg", m.PackageType, "packages", strings.Join(names, " "))
 }
 
-// BuildScript returns a script that starts by setting variables. Each value is quoted as one word.
-func BuildScript(text string, variables ...string) []byte {
+// BuildScriptWithVariables returns a script that starts by setting variables. Each value is quoted as one word.
+func BuildScriptWithVariables(text string, variables ...string) []byte {
 	script := []byte("#!/bin/sh\nset -eu\n")
 	for i := 0; i+1 < len(variables); i += 2 {
 		script = append(script, variables[i]+"="+render.QuoteShell(variables[i+1])+"\n"...)

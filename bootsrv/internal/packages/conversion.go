@@ -20,7 +20,7 @@ const (
 
 // ConversionPool runs the conversions to tars, and is safe for concurrent use.
 type ConversionPool struct {
-	conversions *cache.Group[string, struct{}] // by the name of the tar
+	conversions *cache.SingleFlight[string, struct{}] // by the name of the tar
 	failures    *cache.LRU[string, failedConversion]
 	lifetime    context.Context // of conversions, which outlive the requests
 	stop        context.CancelFunc
@@ -35,7 +35,7 @@ type failedConversion struct {
 func NewConversionPool() ConversionPool {
 	life, stop := context.WithCancel(context.Background())
 	return ConversionPool{
-		conversions: &cache.Group[string, struct{}]{Limit: MaxConversions},
+		conversions: &cache.SingleFlight[string, struct{}]{Limit: MaxConversions},
 		failures:    cache.NewLRU[string, failedConversion](1 << 20), lifetime: life, stop: stop,
 	}
 }

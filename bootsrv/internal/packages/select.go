@@ -15,8 +15,8 @@ type packageFile struct {
 	rank             int // of the file's ending; 0 is preferred
 }
 
-// Select returns the best file for name, or "". The result does not depend on the order of names.
-func Select(names []string, typ, arch, name string) string {
+// SelectBestFile returns the best file for name, or "". The result does not depend on the order of names.
+func SelectBestFile(names []string, typ, arch, name string) string {
 	if name == "" {
 		return ""
 	}
@@ -27,7 +27,7 @@ func Select(names []string, typ, arch, name string) string {
 	}
 	var best *packageFile
 	for _, file := range names {
-		p := parsePackage(typ, file)
+		p := parsePackageFileName(typ, file)
 		if p == nil || !p.supportsArch(arch) || !p.matchesName(name) {
 			continue
 		}
@@ -41,9 +41,9 @@ func Select(names []string, typ, arch, name string) string {
 	return best.file
 }
 
-// parsePackage parses name-version-release.arch.rpm, name_version_arch.deb, and a tar's <stem>[.-_]<arch>. parsePackage returns
+// parsePackageFileName parses name-version-release.arch.rpm, name_version_arch.deb, and a tar's <stem>[.-_]<arch>. parsePackage returns
 // nil for other names.
-func parsePackage(typ, file string) *packageFile {
+func parsePackageFileName(typ, file string) *packageFile {
 	stem, rank, ok := cutExtension(typ, file)
 	if !ok {
 		return nil

@@ -49,10 +49,10 @@ func TestSelect(t *testing.T) {
 		{tars, "tar", "x86_64", "vee", "vee-v10.tar"}, {tars, "tar", "x86_64", "foo-2-utils", "foo-2-utils-9.0.tar"},
 		{nil, "rpm", "x86_64", "foo", ""},
 	} {
-		require.Equal(t, tt.want, Select(tt.names, tt.typ, tt.arch, tt.name), "%s %s %q", tt.typ, tt.arch, tt.name)
+		require.Equal(t, tt.want, SelectBestFile(tt.names, tt.typ, tt.arch, tt.name), "%s %s %q", tt.typ, tt.arch, tt.name)
 		backwards := slices.Clone(tt.names)
 		slices.Reverse(backwards)
-		require.Equal(t, tt.want, Select(backwards, tt.typ, tt.arch, tt.name), "%s %s %q, backwards", tt.typ, tt.arch, tt.name)
+		require.Equal(t, tt.want, SelectBestFile(backwards, tt.typ, tt.arch, tt.name), "%s %s %q, backwards", tt.typ, tt.arch, tt.name)
 	}
 }
 
@@ -62,7 +62,7 @@ func FuzzPick(f *testing.F) {
 	f.Fuzz(func(t *testing.T, files, name string) {
 		names := strings.Split(files, " ")
 		for _, typ := range []string{"rpm", "deb", "tar"} {
-			if got := Select(names, typ, "x86_64", name); got != "" && !slices.Contains(names, got) {
+			if got := SelectBestFile(names, typ, "x86_64", name); got != "" && !slices.Contains(names, got) {
 				t.Errorf("%q is not there", got)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 // end.
 func compareVersions(a, b string) int {
 	for a != "" || b != "" {
-		a, b = strings.TrimLeftFunc(a, isSeparator), strings.TrimLeftFunc(b, isSeparator)
+		a, b = strings.TrimLeftFunc(a, isVersionSeparator), strings.TrimLeftFunc(b, isVersionSeparator)
 		for _, mark := range []struct {
 			sign  string
 			atEnd int // result of comparing the mark with the end of a version
@@ -21,9 +21,9 @@ func compareVersions(a, b string) int {
 			case hasA && hasB:
 				return compareVersions(restA, restB)
 			case hasA:
-				return compareMarkToRest(b, mark.atEnd)
+				return compareTildeOrCaret(b, mark.atEnd)
 			case hasB:
-				return -compareMarkToRest(a, mark.atEnd)
+				return -compareTildeOrCaret(a, mark.atEnd)
 			}
 		}
 		if a == "" || b == "" {
@@ -37,8 +37,8 @@ func compareVersions(a, b string) int {
 			return cmp.Compare(leadingDigitRank(a), leadingDigitRank(b))
 		}
 		var partA, partB string
-		partA, a = cutPart(a, isPart)
-		partB, b = cutPart(b, isPart)
+		partA, a = cutLeadingRun(a, isPart)
+		partB, b = cutLeadingRun(b, isPart)
 		if isDigit(rune(partA[0])) {
 			partA, partB = strings.TrimLeft(partA, "0"), strings.TrimLeft(partB, "0")
 			if c := cmp.Compare(len(partA), len(partB)); c != 0 {
@@ -52,9 +52,9 @@ func compareVersions(a, b string) int {
 	return cmp.Compare(len(a), len(b)) // the longer one is newer
 }
 
-// compareMarkToRest compares a version that begins with ~ or ^ with another version that does not. The result is atEnd if other has ended,
+// compareTildeOrCaret compares a version that begins with ~ or ^ with another version that does not. The result is atEnd if other has ended,
 // and otherwise -1.
-func compareMarkToRest(other string, atEnd int) int {
+func compareTildeOrCaret(other string, atEnd int) int {
 	if other == "" {
 		return atEnd
 	}
@@ -68,7 +68,7 @@ func leadingDigitRank(s string) int {
 	return 0
 }
 
-func cutPart(s string, is func(rune) bool) (part, rest string) {
+func cutLeadingRun(s string, is func(rune) bool) (part, rest string) {
 	i := strings.IndexFunc(s, func(r rune) bool { return !is(r) })
 	if i < 0 {
 		return s, ""
@@ -80,4 +80,4 @@ func isDigit(r rune) bool { return r >= '0' && r <= '9' }
 
 func isLetter(r rune) bool { return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' }
 
-func isSeparator(r rune) bool { return !isDigit(r) && !isLetter(r) && r != '~' && r != '^' }
+func isVersionSeparator(r rune) bool { return !isDigit(r) && !isLetter(r) && r != '~' && r != '^' }

@@ -10,9 +10,9 @@ import (
 
 const limitShards = 16
 
-// Limiter limits concurrent requests or connections, in all and per client. A Limiter refuses requests above the limits instead
+// ConcurrencyLimiter limits concurrent requests or connections, in all and per client. A Limiter refuses requests above the limits instead
 // of queueing them, because refused nodes retry, and queued requests could time out. A Limiter is safe for concurrent use.
-type Limiter struct {
+type ConcurrencyLimiter struct {
 	max, perClient int64
 	used           atomic.Int64
 	seed           maphash.Seed
@@ -25,9 +25,9 @@ type limiterShard struct {
 	_  [40]byte             // one cache line each
 }
 
-// NewLimiter returns a Limiter that allows most slots in total, and perClient for each client.
-func NewLimiter(most, perClient int) *Limiter {
-	l := &Limiter{max: int64(most), perClient: int64(perClient), seed: maphash.MakeSeed()}
+// NewConcurrencyLimiter returns a Limiter that allows most slots in total, and perClient for each client.
+func NewConcurrencyLimiter(most, perClient int) *ConcurrencyLimiter {
+	l := &ConcurrencyLimiter{max: int64(most), perClient: int64(perClient), seed: maphash.MakeSeed()}
 	for i := range l.shards {
 		l.shards[i].n = map[netip.Addr]int64{}
 	}
@@ -35,7 +35,7 @@ func NewLimiter(most, perClient int) *Limiter {
 }
 
 // TryAcquire counts a request of client, and reports false if a limit is reached. After true, the caller must call Release.
-func (l *Limiter) TryAcquire(client netip.Addr) bool {
+func (l *ConcurrencyLimiter) TryAcquire(client netip.Addr) bool {
 	if l.used.Add(1) > l.max {
 		l.used.Add(-1)
 		return false
@@ -55,7 +55,7 @@ func (l *Limiter) TryAcquire(client netip.Addr) bool {
 }
 
 // Release frees a slot that TryAcquire took.
-func (l *Limiter) Release(client netip.Addr) {
+func (l *ConcurrencyLimiter) Release(client netip.Addr) {
 	c := l.shardFor(client)
 	c.mu.Lock()
 	if n := c.n[client]; n > 1 {
@@ -67,6 +67,6 @@ func (l *Limiter) Release(client netip.Addr) {
 	l.used.Add(-1)
 }
 
-func (l *Limiter) shardFor(client netip.Addr) *limiterShard {
+func (l *ConcurrencyLimiter) shardFor(client netip.Addr) *limiterShard {
 	return &l.shards[maphash.Comparable(l.seed, client)%limitShards]
 }

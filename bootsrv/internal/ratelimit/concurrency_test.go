@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func countClients(l *Limiter) (n int) {
+func countClients(l *ConcurrencyLimiter) (n int) {
 	for i := range l.shards {
 		n += len(l.shards[i].n)
 	}
@@ -17,7 +17,7 @@ func countClients(l *Limiter) (n int) {
 
 func TestLimiter(t *testing.T) {
 	a, b := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("2001:db8::1")
-	l := NewLimiter(3, 2)
+	l := NewConcurrencyLimiter(3, 2)
 	require.True(t, l.TryAcquire(a))
 	require.True(t, l.TryAcquire(a))
 	require.False(t, l.TryAcquire(a))

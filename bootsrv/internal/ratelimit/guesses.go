@@ -24,7 +24,7 @@ const guessesPerMinute = 1
 
 // ReserveGuess counts a guess and returns 0, or returns how long the client must wait.
 func (g *GuessLimiter) ReserveGuess(from netip.Addr, inARow, perAll int) time.Duration {
-	from = ClientNetwork(from)
+	from = MaskIPv6To64(from)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	now := time.Now()
@@ -43,15 +43,15 @@ func (g *GuessLimiter) ReserveGuess(from netip.Addr, inARow, perAll int) time.Du
 	return 0
 }
 
-// TrackedClients returns the number of clients whose guesses are currently counted.
-func (g *GuessLimiter) TrackedClients() int {
+// TrackedClientCount returns the number of clients whose guesses are currently counted.
+func (g *GuessLimiter) TrackedClientCount() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return len(g.from)
 }
 
-// ClientNetwork returns the first address of an IPv6 address's /64 network. An IPv4 address is returned unchanged.
-func ClientNetwork(from netip.Addr) netip.Addr {
+// MaskIPv6To64 returns the first address of an IPv6 address's /64 network. An IPv4 address is returned unchanged.
+func MaskIPv6To64(from netip.Addr) netip.Addr {
 	from = from.Unmap().WithZone("")
 	if from.Is6() {
 		if net, err := from.Prefix(64); err == nil {

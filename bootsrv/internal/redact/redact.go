@@ -22,7 +22,7 @@ var (
 	credentialQuery = regexp.MustCompile(`(?i)([?&;][^=&;#\s]*(?:` + credentialWords + `|sig|key|auth)[^=&;#\s]*=)[^&;#\s"']*`)
 )
 
-func isCredential(key string) bool { return credentialName.MatchString(key) }
+func isCredentialKey(key string) bool { return credentialName.MatchString(key) }
 
 // JSON returns a JSON value without everything that looks like a credential, and the keys of the removed parts.
 func JSON(v any, at string) (public any, removed []string) {
@@ -31,7 +31,7 @@ func JSON(v any, at string) (public any, removed []string) {
 		out := map[string]any{}
 		for _, key := range slices.Sorted(maps.Keys(v)) {
 			where := strings.TrimPrefix(at+"."+key, ".")
-			if isCredential(key) {
+			if isCredentialKey(key) {
 				removed = append(removed, where)
 				continue
 			}

@@ -13,7 +13,7 @@ import (
 // escapeFuncs returns the template functions that escape a value for its context. Parse adds the variable's name as the
 // first argument. Each function returns an error for a value that cannot be escaped. The errors never contain the value.
 func escapeFuncs() texttemplate.FuncMap {
-	return texttemplate.FuncMap{"sh": escapeShell, "arg": escapeArg, "json": escapeJSON, "yaml": escapeYAML, "token": escapeToken}
+	return texttemplate.FuncMap{"sh": escapeShell, "arg": requireSafeKernelArg, "json": escapeJSON, "yaml": escapeYAML, "token": requireSafeToken}
 }
 
 // valueError names the variable with the bad value. The error does not contain the value, which may be a secret.
@@ -34,22 +34,22 @@ func scalarText(name string, v any) (string, error) {
 	return "", &valueError{name, "is not one value: print its parts"}
 }
 
-// escapeToken accepts only characters without a special meaning in shells, kickstart files, JSON strings and kernel command
+// requireSafeToken accepts only characters without a special meaning in shells, kickstart files, JSON strings and kernel command
 // lines.
-func escapeToken(name string, v any) (string, error) {
+func requireSafeToken(name string, v any) (string, error) {
 	s, err := scalarText(name, v)
 	if err != nil {
 		return "", err
 	}
-	odd := func(r rune) bool { return !IsTokenRune(r) && (name != ".base" || r != '[' && r != ']') } // base may be an IPv6 address
+	odd := func(r rune) bool { return !IsSafeUnescapedRune(r) && (name != ".base" || r != '[' && r != ']') } // base may be an IPv6 address
 	if strings.IndexFunc(s, odd) >= 0 {
 		return "", &valueError{name, "has characters besides A-Z a-z 0-9 . _ : / @ + , = -: escape the value with sh, arg, json or yaml"}
 	}
 	return s, nil
 }
 
-// IsTokenRune reports whether r is safe without escaping in all supported contexts.
-func IsTokenRune(r rune) bool {
+// IsSafeUnescapedRune reports whether r is safe without escaping in all supported contexts.
+func IsSafeUnescapedRune(r rune) bool {
 	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || strings.ContainsRune("._:/@+,=-", r)
 }
 
@@ -75,8 +75,8 @@ func isControl(r rune) bool {
 	return r < 0x20 && r != '\t' || r >= 0x7f && r < 0xa0 || r == '\u2028' || r == '\u2029'
 }
 
-// escapeArg accepts a value that is one argument of a kernel command line, also after a shell, GRUB or iPXE has parsed it.
-func escapeArg(name string, v any) (string, error) {
+// requireSafeKernelArg accepts a value that is one argument of a kernel command line, also after a shell, GRUB or iPXE has parsed it.
+func requireSafeKernelArg(name string, v any) (string, error) {
 	s, err := scalarText(name, v)
 	if err != nil {
 		return "", err

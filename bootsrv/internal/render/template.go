@@ -54,58 +54,58 @@ func Parse(name string, text []byte) (*Template, error) {
 		if part.Tree == nil {
 			continue
 		}
-		if err := t.escapeList(part.Root); err != nil {
+		if err := t.addEscapersToList(part.Root); err != nil {
 			return nil, lifecycle.Precondition.Errorf("invalid template %s: %w", name, err)
 		}
 	}
 	return t, nil
 }
 
-// escapeList adds escapers to all actions below l, like html/template.
-func (t *Template) escapeList(l *parse.ListNode) error {
+// addEscapersToList adds escapers to all actions below l, like html/template.
+func (t *Template) addEscapersToList(l *parse.ListNode) error {
 	if l == nil {
 		return nil
 	}
 	for _, n := range l.Nodes {
-		if err := t.escapeNode(n); err != nil {
+		if err := t.addEscapersToNode(n); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (t *Template) escapeNode(n parse.Node) error {
+func (t *Template) addEscapersToNode(n parse.Node) error {
 	switch n := n.(type) {
 	case *parse.TextNode, *parse.CommentNode, *parse.BreakNode, *parse.ContinueNode:
 		return nil
 	case *parse.ActionNode:
-		t.escapeAction(n)
+		t.addDefaultEscaper(n)
 		return nil
 	case *parse.IfNode:
-		return t.escapeBranch(&n.BranchNode)
+		return t.addEscapersToBranch(&n.BranchNode)
 	case *parse.RangeNode:
-		return t.escapeBranch(&n.BranchNode)
+		return t.addEscapersToBranch(&n.BranchNode)
 	case *parse.WithNode:
-		return t.escapeBranch(&n.BranchNode)
+		return t.addEscapersToBranch(&n.BranchNode)
 	case *parse.TemplateNode:
-		if n.Pipe != nil && !isDot(n.Pipe) { // with all data as its argument, only the other template's own actions count
-			t.annotatePipeline(n.Pipe)
+		if n.Pipe != nil && !isDotPipeline(n.Pipe) { // with all data as its argument, only the other template's own actions count
+			t.labelEscapersAndRecordUses(n.Pipe)
 		}
 		return nil
 	}
 	return errors.New("line of " + n.String() + ": unknown action")
 }
 
-func (t *Template) escapeBranch(b *parse.BranchNode) error {
-	t.annotatePipeline(b.Pipe)
-	return errors.Join(t.escapeList(b.List), t.escapeList(b.ElseList))
+func (t *Template) addEscapersToBranch(b *parse.BranchNode) error {
+	t.labelEscapersAndRecordUses(b.Pipe)
+	return errors.Join(t.addEscapersToList(b.List), t.addEscapersToList(b.ElseList))
 }
 
-// escapeAction adds the escaper token to a pipeline that prints a value without an escaper.
-func (t *Template) escapeAction(n *parse.ActionNode) {
+// addDefaultEscaper adds the escaper token to a pipeline that prints a value without an escaper.
+func (t *Template) addDefaultEscaper(n *parse.ActionNode) {
 	name := variableNames(n.Pipe)
-	t.annotatePipeline(n.Pipe)
-	if len(n.Pipe.Decl) > 0 || isConstant(n.Pipe) || isEscaper(n.Pipe.Cmds[len(n.Pipe.Cmds)-1]) {
+	t.labelEscapersAndRecordUses(n.Pipe)
+	if len(n.Pipe.Decl) > 0 || isStringLiteralPipeline(n.Pipe) || isEscaper(n.Pipe.Cmds[len(n.Pipe.Cmds)-1]) {
 		return // prints nothing, a constant, or an escaped value
 	}
 	n.Pipe.Cmds = append(n.Pipe.Cmds, &parse.CommandNode{NodeType: parse.NodeCommand, Pos: n.Pos, Args: []parse.Node{
@@ -117,8 +117,8 @@ func newStringNode(s string, pos parse.Pos) *parse.StringNode {
 	return &parse.StringNode{NodeType: parse.NodeString, Pos: pos, Quoted: `"` + s + `"`, Text: s}
 }
 
-// isConstant reports whether a pipeline is a single string, like {{"{{"}}.
-func isConstant(p *parse.PipeNode) bool {
+// isStringLiteralPipeline reports whether a pipeline is a single string, like {{"{{"}}.
+func isStringLiteralPipeline(p *parse.PipeNode) bool {
 	return len(p.Cmds) == 1 && len(p.Cmds[0].Args) == 1 && p.Cmds[0].Args[0].Type() == parse.NodeString
 }
 
@@ -127,8 +127,8 @@ func isEscaper(c *parse.CommandNode) bool {
 	return ok && escapeFuncs()[id.Ident] != nil
 }
 
-// annotatePipeline adds the variable's name to the arguments of each escaper in a pipeline, and records the used data.
-func (t *Template) annotatePipeline(p *parse.PipeNode) {
+// labelEscapersAndRecordUses adds the variable's name to the arguments of each escaper in a pipeline, and records the used data.
+func (t *Template) labelEscapersAndRecordUses(p *parse.PipeNode) {
 	if p == nil {
 		return
 	}
@@ -138,17 +138,17 @@ func (t *Template) annotatePipeline(p *parse.PipeNode) {
 			c.Args = append([]parse.Node{c.Args[0], newStringNode(name, c.Pos)}, c.Args[1:]...)
 		}
 		for _, arg := range c.Args {
-			t.annotateArgument(arg)
+			t.recordArgumentUses(arg)
 		}
 	}
 }
 
-func (t *Template) annotateArgument(n parse.Node) {
+func (t *Template) recordArgumentUses(n parse.Node) {
 	switch n := n.(type) {
 	case *parse.PipeNode:
-		t.annotatePipeline(n)
+		t.labelEscapersAndRecordUses(n)
 	case *parse.ChainNode:
-		t.annotateArgument(n.Node)
+		t.recordArgumentUses(n.Node)
 	case *parse.FieldNode:
 		t.recordFieldUse(n.Ident[0])
 	case *parse.VariableNode:
@@ -173,7 +173,7 @@ func (t *Template) recordFieldUse(field string) {
 	}
 }
 
-func isDot(p *parse.PipeNode) bool {
+func isDotPipeline(p *parse.PipeNode) bool {
 	if len(p.Cmds) != 1 || len(p.Cmds[0].Args) != 1 {
 		return false
 	}

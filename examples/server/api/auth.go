@@ -42,7 +42,7 @@ func (s *Server) authorizeCall(call *Call, scopes []string) (Caller, error) {
 	caller, err := s.Authorize(call.Request)
 	if lifecycle.KindOf(err) == lifecycle.Internal {
 		s.Log.Error("the authorizer failed", "id", call.ID, "error", err)
-		err = call.faultError()
+		err = call.opaqueInternalError()
 	}
 	if err != nil {
 		return Caller{}, err

@@ -52,7 +52,7 @@ func newIssuer(t testing.TB) *issuer {
 	n := i.world.Site()
 	i.server = api.New(api.Config{
 		Site:      n,
-		Jobs:      site.NewJobs(n, crus.Session{Groups: i.world.Groups(), Boot: i.world.BOS(), WLM: i.world.Slurm()}, maintenance.Config{}),
+		Jobs:      site.NewJobService(n, crus.Session{Groups: i.world.Groups(), Boot: i.world.BOS(), WLM: i.world.Slurm()}, maintenance.Config{}),
 		Authorize: trustKeysAt(web.URL), TokenURL: "https://idp.test/token",
 		Log: slog.New(slog.NewTextHandler(i.log, nil)),
 	})
@@ -152,7 +152,7 @@ func TestSessionsRecordTheCaller(t *testing.T) {
 	compute.CreateGroup("a", compute.Nodes()...)
 	compute.CreateGroup("b")
 	compute.CreateGroup("c")
-	compute.CreateTemplate("cos", "a")
+	compute.CreateBOSTemplate("cos", "a")
 	for path, body := range map[string]string{
 		"/session":        `{"starting_label":"a","upgrading_label":"b","failed_label":"c","upgrade_step_size":1,"upgrade_template_id":"cos","workload_manager_type":"slurm"}`,
 		"/v1/maintenance": `{"hosts":["ncn-w001"],"state":"MAINTENANCE","maintenance_at":"2018-02-28 06:06:03","workflow":"default","metadata":{},"download":[],"actions":[]}`,
@@ -202,7 +202,7 @@ func (p pipeListener) Addr() net.Addr { return &net.UnixAddr{} }
 func TestStalledRequestBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := fakes.New(fakes.Layout{Workers: 1}).Site()
-		s := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{})})
+		s := api.New(api.Config{Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{})})
 		client, server := net.Pipe()
 		defer client.Close()
 		connections := make(pipeListener, 1)

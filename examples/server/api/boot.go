@@ -7,11 +7,11 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// bootOpenAPI describes the boot-time endpoints, which package bootsrv serves on another listener.
-func bootOpenAPI() object {
+// buildBootOpenAPIDocument describes the boot-time endpoints, which package bootsrv serves on another listener.
+func buildBootOpenAPIDocument() object {
 	host := object{"default": "head", "description": "The host and the port of the boot listener."}
 	server := object{"url": "http://{host}", "variables": object{"host": host}}
-	return describeContracts("lifecycle boot-time endpoints", server, bootContract())
+	return contractsToOpenAPI("lifecycle boot-time endpoints", server, bootContract())
 }
 
 // fileReply stands for a reply that is a file of any type.

@@ -73,7 +73,7 @@ func newBootFixture(t *testing.T) *serverFixture {
 	loopback := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	b := site.Boot{Root: filepath.Join(dir, "boot"), Nodes: filepath.Join(dir, "nodes"), Sources: []string{"127.0.0.1"}, Private: loopback,
 		Password: filepath.Join(dir, "hash")}
-	cfg, nodes, err := b.Config(t.Context(), slog.New(slog.DiscardHandler))
+	cfg, nodes, err := b.BuildServerConfig(t.Context(), slog.New(slog.DiscardHandler))
 	require.NoError(t, err)
 	require.NoError(t, nodes.Load(t.Context()))
 	egress := bootsrv.Egress{Hosts: b.Sources, Private: loopback}

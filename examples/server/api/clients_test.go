@@ -145,7 +145,7 @@ func (e embeddedServer) createComputeGroups() {
 	compute.CreateGroup("starting", compute.Nodes()...)
 	compute.CreateGroup("upgrading")
 	compute.CreateGroup("failed")
-	compute.CreateTemplate("cos", "starting")
+	compute.CreateBOSTemplate("cos", "starting")
 }
 
 func TestRedoclyFindsNoError(t *testing.T) {
@@ -175,7 +175,7 @@ func TestGeneratedClientSendsTheFlows(t *testing.T) {
 				assert.Equal(t, "ready", node.Kubernetes, node.Node)
 			}
 			for _, node := range e.world.Compute().Nodes() {
-				assert.Equal(t, "cos", e.world.Compute().Image(node))
+				assert.Equal(t, "cos", e.world.Compute().LastBootedImage(node))
 			}
 			assert.Equal(t, []string{"os_upgrade ncn-w003 Queens SW1"}, notes.did)
 		})

@@ -21,16 +21,16 @@ func (s *Server) crusContract() Contract {
 			lifecycle.Invalid: 400, lifecycle.Precondition: 422, lifecycle.Conflict: 422,
 			lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
-		Problem: crusProblem, ProblemType: "application/problem+json",
+		Problem: crusErrorResponse, ProblemType: "application/problem+json",
 		Routes: []Route{
 			{"createCrusSession", "POST", "/session", adminScopes, http.StatusCreated,
-				"Create a session", Handle(s.createUpgrade)},
+				"Create a session", Handle(s.createCRUSSession)},
 			{"listCrusSessions", "GET", "/session", readScopes, http.StatusOK,
-				"List sessions", Handle(s.listUpgrades)},
+				"List sessions", Handle(s.listCRUSSessions)},
 			{"getCrusSession", "GET", "/session/{upgrade_id}", readScopes, http.StatusOK,
-				"Retrieve session details by id", Handle(s.getUpgrade)},
+				"Retrieve session details by id", Handle(s.getCRUSSession)},
 			{"deleteCrusSession", "DELETE", "/session/{upgrade_id}", adminScopes, http.StatusOK,
-				"Delete session by id", Handle(s.deleteUpgrade)},
+				"Delete session by id", Handle(s.deleteCRUSSession)},
 		},
 	}
 }
@@ -44,7 +44,7 @@ type Problem struct {
 	Errors map[string][]string `json:"errors,omitempty"`
 }
 
-func crusProblem(code int, err error) (int, any) {
+func crusErrorResponse(code int, err error) (int, any) {
 	var fields crus.FieldErrors
 	if errors.As(err, &fields) {
 		code = http.StatusUnprocessableEntity
@@ -61,19 +61,19 @@ func (s *Session) UnmarshalJSON(text []byte) (err error) {
 	return err
 }
 
-func (s *Server) createUpgrade(c *Call, in Session) (crus.Status, error) {
-	id, err := s.jobsForCaller(c).Submit(c.Context(), in.Spec)
+func (s *Server) createCRUSSession(c *Call, in Session) (crus.Status, error) {
+	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), in.Spec)
 	if err != nil {
 		return crus.Status{}, err
 	}
-	return s.describeUpgrade(c, id)
+	return s.crusSessionStatus(c, id)
 }
 
-func (s *Server) listUpgrades(c *Call, _ None) ([]crus.Status, error) {
+func (s *Server) listCRUSSessions(c *Call, _ None) ([]crus.Status, error) {
 	jobs, damage := s.Jobs.List(c.Context(), job.Filter{Kind: crus.Spec{}.JobKind()})
 	all := []crus.Status{}
 	for _, j := range slices.Backward(jobs) {
-		switch status, err := s.describeUpgrade(c, j.ID); {
+		switch status, err := s.crusSessionStatus(c, j.ID); {
 		case err == nil:
 			all = append(all, status)
 		case !errors.Is(err, lifecycle.NotFound): // else it was deleted meanwhile
@@ -83,11 +83,11 @@ func (s *Server) listUpgrades(c *Call, _ None) ([]crus.Status, error) {
 	return all, damage
 }
 
-func (s *Server) getUpgrade(c *Call, _ None) (crus.Status, error) {
-	return s.describeUpgrade(c, c.PathValue("upgrade_id"))
+func (s *Server) getCRUSSession(c *Call, _ None) (crus.Status, error) {
+	return s.crusSessionStatus(c, c.PathValue("upgrade_id"))
 }
 
-func (s *Server) describeUpgrade(c *Call, id string) (crus.Status, error) {
+func (s *Server) crusSessionStatus(c *Call, id string) (crus.Status, error) {
 	status, err := s.Jobs.Describe(c.Context(), id)
 	if err == nil {
 		_, err = job.SpecOf[crus.Spec](status)
@@ -98,12 +98,12 @@ func (s *Server) describeUpgrade(c *Call, id string) (crus.Status, error) {
 	return crus.Summarize(status), nil
 }
 
-// deleteUpgrade answers with the status of a moment before.
-func (s *Server) deleteUpgrade(c *Call, _ None) (crus.Status, error) {
-	status, err := s.getUpgrade(c, None{})
+// deleteCRUSSession answers with the status of a moment before.
+func (s *Server) deleteCRUSSession(c *Call, _ None) (crus.Status, error) {
+	status, err := s.getCRUSSession(c, None{})
 	if err != nil {
 		return status, err
 	}
 	status.State = crus.Deleting
-	return status, s.jobsForCaller(c).Delete(c.Context(), status.UpgradeID, "the session was deleted")
+	return status, s.jobServiceAsCaller(c).Delete(c.Context(), status.UpgradeID, "the session was deleted")
 }

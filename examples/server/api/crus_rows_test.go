@@ -53,7 +53,7 @@ func (r *serverFixture) runCRUSUpgrade(t require.TestingT) (created reply, ended
 		ended = decodeCRUSStatus(t, r.sendRequest(r.read, "GET", "/session/"+id, ""), 200)
 		require.True(t, time.Now().Before(end), "the session did not end: %q", ended.Messages)
 	}
-	require.Equal(t, nodes.Nodes()[3:4], nodes.Group("nodes-that-failed"), "%q", ended.Messages)
+	require.Equal(t, nodes.Nodes()[3:4], nodes.GroupMembers("nodes-that-failed"), "%q", ended.Messages)
 	return c.reply, ended
 }
 
@@ -116,22 +116,22 @@ func crusRows() map[string]rowCheck {
 		}),
 		"procedure | quiesce by the workload manager": said("All nodes quiesced in step 1: moving to QUIESCED"),
 		"procedure | take out of service": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
-			require.Equal(t, 30, c.MaxUnavailable())
+			require.Equal(t, 30, c.PeakDrainedNodes())
 		}),
 		"procedure | BOS reboot with the template": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
 			for _, x := range c.Nodes() {
-				require.Equal(t, "my-bos-session-template", c.Image(x))
+				require.Equal(t, "my-bos-session-template", c.LastBootedImage(x))
 			}
 		}),
 		"procedure | put back into service": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
 			for _, x := range c.Nodes() {
-				if state, _ := c.State(x); !slices.Contains(c.Group("nodes-that-failed"), x) {
+				if state, _ := c.SlurmState(x); !slices.Contains(c.GroupMembers("nodes-that-failed"), x) {
 					require.NotContains(t, state, "+", x)
 				}
 			}
 		}),
 		"procedure | each group ends before the next begins": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, ended crus.Status) {
-			require.Equal(t, 30, c.MaxUnavailable())
+			require.Equal(t, 30, c.PeakDrainedNodes())
 			require.Less(t, slices.Index(ended.Messages, "Began the boot session for step 0: moving to BOOTING"),
 				slices.Index(ended.Messages, "Quiesce requested in step 1: moving to QUIESCING"))
 		}),
@@ -139,8 +139,8 @@ func crusRows() map[string]rowCheck {
 			require.Contains(t, r.sendRequest(r.read, "GET", "/session", "").body, ended.UpgradeID)
 		}),
 		"procedure | HSM groups viewed and modified": all(func(t require.TestingT, _ *serverFixture, c *memcompute.Admin, _ crus.Status) {
-			require.Len(t, c.Group("nodes-that-failed"), 1)
-			require.Empty(t, c.Group("nodes-currently-upgrading"))
+			require.Len(t, c.GroupMembers("nodes-that-failed"), 1)
+			require.Empty(t, c.GroupMembers("nodes-currently-upgrading"))
 		}),
 
 		"endpoints | POST /session": func(t require.TestingT, r *serverFixture) {

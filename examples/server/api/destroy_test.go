@@ -19,7 +19,7 @@ import (
 func TestDestroyOSDs(t *testing.T) {
 	i := newIssuer(t)
 	n := fakes.NewCluster(t, fakes.Layout{Masters: 1, Storage: 4}).Site()
-	h := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize}).Handler()
+	h := api.New(api.Config{Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize}).Handler()
 	for _, c := range []struct {
 		path, option string
 		code         int

@@ -228,10 +228,10 @@ func TestRebuildJobInstallsTheDocumentation(t *testing.T) {
 		t.Skip("waits for nodes in real time")
 	}
 	l := startLab(t, lab.Config{Masters: 1, Workers: 2})
-	rpm := fakes.RPM("docs-csm", "1.5.0", "1", "noarch")
+	rpm := fakes.BuildEmptyRPM("docs-csm", "1.5.0", "1", "noarch")
 	require.NoError(t, os.WriteFile(filepath.Join(filepath.Dir(l.SiteFile()), "docs-csm.rpm"), rpm, 0o600))
 	newServerFixture(t, l, nil).runJob(t, "rebuild", "ncn-w001")
-	_, installed := l.Cluster().Machine("ncn-w001").Package("docs-csm")
+	_, installed := l.Cluster().Machine("ncn-w001").InstalledPackage("docs-csm")
 	require.True(t, installed)
 }
 
@@ -245,7 +245,7 @@ func TestRebootJobWithAnImageIsRefusedOrDone(t *testing.T) {
 // The query of a download's URL may be a signature.
 func TestSessionDetailHidesSignatures(t *testing.T) {
 	r := newServerFixture(t, startLab(t, lab.Config{Masters: 1, Workers: 2}), nil)
-	code, detail := handleAsync(t, r, `{"download": ["https://example.org/a?signature=canary"]}`)
+	code, detail := newAsyncCapableHandler(t, r, `{"download": ["https://example.org/a?signature=canary"]}`)
 	require.Equal(t, 200, code)
 	text, err := json.Marshal(detail)
 	require.NoError(t, err)
@@ -257,7 +257,7 @@ func TestLibraryDrivesJobsOfTheServer(t *testing.T) {
 	i := newIssuer(t)
 	c := fakes.NewCluster(t, fakes.Layout{Masters: 1, Workers: 2})
 	n := c.Site()
-	server := api.New(api.Config{Site: n, Jobs: site.NewJobs(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize})
+	server := api.New(api.Config{Site: n, Jobs: site.NewJobService(n, crus.Session{}, maintenance.Config{}), Authorize: i.server.Authorize})
 	req, w := httptest.NewRequest(http.MethodPost, "/ncn/ncn-w001/backup", nil), httptest.NewRecorder()
 	req.Header.Set("Authorization", "Bearer "+i.adminToken(t))
 	req.Header.Set("Prefer", "respond-async")

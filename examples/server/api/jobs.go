@@ -13,14 +13,14 @@ import (
 	"github.com/ncnkit/lifecycle/ncn"
 )
 
-// jobsForCaller returns the jobs, with the sender and the ID of the request for their records.
-func (s *Server) jobsForCaller(c *Call) *job.Service {
+// jobServiceAsCaller returns the jobs, with the sender and the ID of the request for their records.
+func (s *Server) jobServiceAsCaller(c *Call) *job.Service {
 	return s.Jobs.With(lifecycle.WithActor(c.Caller.Name), lifecycle.WithRequestID(c.ID))
 }
 
-// runOnNode runs an operation on the node that the path names. The reply is "ok" when the job has
+// runOperationOnNode runs an operation on the node that the path names. The reply is "ok" when the job has
 // ended, unless the client prefers an answer at once.
-func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
+func (s *Server) runOperationOnNode(c *Call, spec ncn.Spec) (string, error) {
 	spec.Hosts, spec.Role = []string{c.PathValue("hostname")}, ncn.AnyRole
 	hosts, err := s.Site.Hosts(c.Context(), spec.Hosts...)
 	if err == nil { // the job would stay open, and the request would never end
@@ -29,7 +29,7 @@ func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	id, err := s.jobsForCaller(c).Submit(c.Context(), spec)
+	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), spec)
 	if err != nil {
 		return "", err
 	}
@@ -48,12 +48,12 @@ func (s *Server) runOnNode(c *Call, spec ncn.Spec) (string, error) {
 	case err != nil:
 		return "", err
 	}
-	return "ok", asServerError(status.Err())
+	return "ok", maskAuthErrorAsInternal(status.Err())
 }
 
-// asServerError hides that a node has refused the site's credentials: a client would take 401 and
+// maskAuthErrorAsInternal hides that a node has refused the site's credentials: a client would take 401 and
 // 403 for answers about its own token.
-func asServerError(err error) error {
+func maskAuthErrorAsInternal(err error) error {
 	if kind := lifecycle.KindOf(err); kind == lifecycle.Unauthenticated || kind == lifecycle.Denied {
 		return lifecycle.Internal.Errorf("%s", err.Error())
 	}
@@ -79,7 +79,7 @@ type JobRequest struct {
 	Waive map[string]string `json:"waive,omitempty"`
 }
 
-func (s *Server) createJob(op ncn.Op) Handler {
+func (s *Server) newCreateJobHandler(op ncn.Op) Handler {
 	return Handle(func(c *Call, in JobRequest) (_ job.Status, err error) {
 		spec := ncn.Spec{
 			Op: op, Hosts: in.Hosts, Role: ncn.AnyRole, Image: parseImage(in.Image), DestroyOSDs: in.DestroyOSDs,
@@ -88,23 +88,23 @@ func (s *Server) createJob(op ncn.Op) Handler {
 			Unreachable: in.Unreachable, Backup: in.Backup,
 		}
 		if op.Rebuilds() {
-			if spec.Docs, err = newestDocs(s.Docs); err != nil {
+			if spec.Docs, err = findNewestDocsRPM(s.Docs); err != nil {
 				return job.Status{}, err
 			}
 		}
 		if in.DryRun {
 			status, err := s.Jobs.DryRun(c.Context(), spec)
-			err = cmp.Or(err, asServerError(status.Err()))
+			err = cmp.Or(err, maskAuthErrorAsInternal(status.Err()))
 			c.Code, status.State, status.Labels = http.StatusOK, dryRunState, in.Labels
 			return status, err
 		}
-		return s.submitJob(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels))
-	}).withSuccessCode(http.StatusOK)
+		return s.submitJobAndAccept(c, "/ncn/"+string(op), spec, job.WithLabels(in.Labels))
+	}).withExtraSuccessCode(http.StatusOK)
 }
 
-// submitJob answers 202, with the job's address below path.
-func (s *Server) submitJob(c *Call, path string, spec ncn.Spec, opts ...job.Option) (job.Status, error) {
-	id, err := s.jobsForCaller(c).Submit(c.Context(), spec, opts...)
+// submitJobAndAccept answers 202, with the job's address below path.
+func (s *Server) submitJobAndAccept(c *Call, path string, spec ncn.Spec, opts ...job.Option) (job.Status, error) {
+	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), spec, opts...)
 	if err != nil {
 		return job.Status{}, err
 	}
@@ -127,35 +127,35 @@ func (s *Server) listJobsOfKind(c *Call, kind job.Spec) ([]job.Status, error) {
 	return all, err
 }
 
-// hasOp reports whether a job is an operation on nodes: that one, or any for "".
-func hasOp(status job.Status, op ncn.Op) bool {
+// isJobOfOperation reports whether a job is an operation on nodes: that one, or any for "".
+func isJobOfOperation(status job.Status, op ncn.Op) bool {
 	spec, err := job.SpecOf[ncn.Spec](status)
 	return err == nil && (op == "" || spec.Op == op)
 }
 
-func (s *Server) listJobs(op ncn.Op) Handler {
+func (s *Server) newListJobsHandler(op ncn.Op) Handler {
 	return Handle(func(c *Call, _ None) (JobList, error) {
 		all, err := s.listJobsOfKind(c, ncn.Spec{})
-		return JobList{slices.DeleteFunc(all, func(j job.Status) bool { return !hasOp(j, op) })}, err
+		return JobList{slices.DeleteFunc(all, func(j job.Status) bool { return !isJobOfOperation(j, op) })}, err
 	})
 }
 
-// findJob returns the ID in the path, if it names a job with that operation.
-func (s *Server) findJob(c *Call, op ncn.Op) (string, error) {
+// jobIDFromPath returns the ID in the path, if it names a job with that operation.
+func (s *Server) jobIDFromPath(c *Call, op ncn.Op) (string, error) {
 	id := c.PathValue("id")
 	if op != "" {
 		id = c.PathValue(string(op) + "_job_id")
 	}
 	status, err := s.Jobs.Get(c.Context(), id)
-	if err == nil && !hasOp(status, op) {
+	if err == nil && !isJobOfOperation(status, op) {
 		err = lifecycle.NotFound.Errorf("job %s is of another kind", id)
 	}
 	return id, err
 }
 
-func (s *Server) getJob(op ncn.Op) Handler {
+func (s *Server) newGetJobHandler(op ncn.Op) Handler {
 	return Handle(func(c *Call, _ None) (job.Status, error) {
-		id, err := s.findJob(c, op)
+		id, err := s.jobIDFromPath(c, op)
 		if err != nil {
 			return job.Status{}, err
 		}
@@ -163,23 +163,23 @@ func (s *Server) getJob(op ncn.Op) Handler {
 	})
 }
 
-func (s *Server) deleteJob(op ncn.Op) Handler {
+func (s *Server) newDeleteJobHandler(op ncn.Op) Handler {
 	return Handle(func(c *Call, _ None) (string, error) {
-		id, err := s.findJob(c, op)
+		id, err := s.jobIDFromPath(c, op)
 		if err != nil {
 			return "", err
 		}
-		return "ok", s.jobsForCaller(c).Delete(c.Context(), id, "deleted over HTTP")
+		return "ok", s.jobServiceAsCaller(c).Delete(c.Context(), id, "deleted over HTTP")
 	})
 }
 
-func (s *Server) controlJob(op ncn.Op) Handler {
+func (s *Server) newJobActionHandler(op ncn.Op) Handler {
 	return Handle(func(c *Call, _ None) (string, error) {
-		id, err := s.findJob(c, op)
+		id, err := s.jobIDFromPath(c, op)
 		if err != nil {
 			return "", err
 		}
-		switch ctx, jobs, action := c.Context(), s.jobsForCaller(c), c.PathValue("action"); action {
+		switch ctx, jobs, action := c.Context(), s.jobServiceAsCaller(c), c.PathValue("action"); action {
 		case "retry":
 			err = jobs.Retry(ctx, id)
 		case "continue":
@@ -199,7 +199,7 @@ func (s *Server) controlJob(op ncn.Op) Handler {
 				action)
 		}
 		return "ok", err
-	}).withSuccessCode(http.StatusAccepted).withParameters(parameter{
+	}).withExtraSuccessCode(http.StatusAccepted).withParameters(parameter{
 		"action", "Only rerun makes a new job, and answers 202.",
 		stringSchema("continue", "retry", "rerun", "pause", "resume", "skip"),
 	}, parameter{"host", "The host that skip leaves out.", stringSchema()})

@@ -27,17 +27,17 @@ func (s *Server) maintenanceContract() Contract {
 		},
 		Routes: []Route{
 			{"createMaintenance", "POST", "/v1/maintenance", adminScopes, 200,
-				"Create maintenance session", Handle(s.createSession)},
+				"Create maintenance session", Handle(s.createMaintenanceSession)},
 			{"listMaintenances", "GET", "/v1/maintenance", readScopes, 200,
-				"Get maintenance sessions", Handle(s.listSessions)},
+				"Get maintenance sessions", Handle(s.listMaintenanceSessionIDs)},
 			{"getMaintenance", "GET", "/v1/maintenance/{session_id}", readScopes, 200,
-				"Get maintenance session", Handle(s.getSession)},
+				"Get maintenance session", Handle(s.getMaintenanceState)},
 			{"getMaintenanceDetail", "GET", "/v1/maintenance/{session_id}/detail", readScopes, 200,
-				"Get the steps of a maintenance session", Handle(s.sessionDetail)},
+				"Get the steps of a maintenance session", Handle(s.getMaintenanceDetail)},
 			{"updateMaintenance", "PUT", "/v1/maintenance/{session_id}", adminScopes, 200,
-				"Update and continue a failed maintenance session", handleOptionalBody(s.updateSession)},
+				"Update and continue a failed maintenance session", newOptionalBodyHandler(s.updateMaintenanceSession)},
 			{"deleteMaintenance", "DELETE", "/v1/maintenance/{session_id}", adminScopes, 200,
-				"Delete maintenance session", Handle(s.deleteSession)},
+				"Delete maintenance session", Handle(s.deleteMaintenanceSession)},
 		},
 	}
 }
@@ -65,12 +65,12 @@ type SessionDetail struct {
 	Job     job.Status          `json:"job"`
 }
 
-func (s *Server) createSession(c *Call, in maintenance.Session) (SessionID, error) {
-	id, err := s.jobsForCaller(c).Submit(c.Context(), in)
+func (s *Server) createMaintenanceSession(c *Call, in maintenance.Session) (SessionID, error) {
+	id, err := s.jobServiceAsCaller(c).Submit(c.Context(), in)
 	return SessionID{id}, err
 }
 
-func (s *Server) listSessions(c *Call, _ None) (SessionIDs, error) {
+func (s *Server) listMaintenanceSessionIDs(c *Call, _ None) (SessionIDs, error) {
 	all, err := s.listJobsOfKind(c, maintenance.Session{})
 	ids := []string{}
 	for _, status := range slices.Backward(all) {
@@ -79,8 +79,8 @@ func (s *Server) listSessions(c *Call, _ None) (SessionIDs, error) {
 	return SessionIDs{ids}, err
 }
 
-// findSession returns the session that the path names.
-func (s *Server) findSession(c *Call) (job.Status, maintenance.Session, error) {
+// maintenanceSessionFromPath returns the session that the path names.
+func (s *Server) maintenanceSessionFromPath(c *Call) (job.Status, maintenance.Session, error) {
 	status, err := s.Jobs.Get(c.Context(), c.PathValue("session_id"))
 	if err != nil {
 		return status, maintenance.Session{}, err
@@ -89,24 +89,24 @@ func (s *Server) findSession(c *Call) (job.Status, maintenance.Session, error) {
 	return status, session, err
 }
 
-func (s *Server) getSession(c *Call, _ None) (SessionState, error) {
-	status, _, err := s.findSession(c)
+func (s *Server) getMaintenanceState(c *Call, _ None) (SessionState, error) {
+	status, _, err := s.maintenanceSessionFromPath(c)
 	return SessionState{maintenance.StateOf(status)}, err
 }
 
-func (s *Server) sessionDetail(c *Call, _ None) (SessionDetail, error) {
-	status, session, err := s.findSession(c)
+func (s *Server) getMaintenanceDetail(c *Call, _ None) (SessionDetail, error) {
+	status, session, err := s.maintenanceSessionFromPath(c)
 	if err == nil {
 		status, err = s.Jobs.Describe(c.Context(), status.ID)
 	}
 	status.Spec = nil // has the metadata, and the whole URLs of downloads
 	if !c.Caller.hasScope(Admin) {
-		removeMetadata(&session, &status)
+		redactPluginMetadata(&session, &status)
 	}
 	return SessionDetail{status.ID, maintenance.StateOf(status), session.Redacted(), status}, err
 }
 
-func removeMetadata(session *maintenance.Session, status *job.Status) {
+func redactPluginMetadata(session *maintenance.Session, status *job.Status) {
 	session.Metadata = nil
 	for i := range session.Actions {
 		session.Actions[i].Metadata = nil
@@ -118,8 +118,8 @@ func removeMetadata(session *maintenance.Session, status *job.Status) {
 	}
 }
 
-// handleOptionalBody returns a handler for requests whose body may be missing, which means {}.
-func handleOptionalBody[In, Out any](f func(*Call, In) (Out, error)) Handler {
+// newOptionalBodyHandler returns a handler for requests whose body may be missing, which means {}.
+func newOptionalBodyHandler[In, Out any](f func(*Call, In) (Out, error)) Handler {
 	h := Handle(f)
 	h.optional = true
 	call := h.call
@@ -132,8 +132,8 @@ func handleOptionalBody[In, Out any](f func(*Call, In) (Out, error)) Handler {
 	return h
 }
 
-func (s *Server) updateSession(c *Call, change map[string]any) (SessionState, error) {
-	status, session, err := s.findSession(c)
+func (s *Server) updateMaintenanceSession(c *Call, change map[string]any) (SessionState, error) {
+	status, session, err := s.maintenanceSessionFromPath(c)
 	if err != nil {
 		return SessionState{}, err
 	}
@@ -141,16 +141,16 @@ func (s *Server) updateSession(c *Call, change map[string]any) (SessionState, er
 	if err := session.Merge(body); err != nil {
 		return SessionState{}, err
 	}
-	if err := s.jobsForCaller(c).Update(c.Context(), status.ID, session); err != nil {
+	if err := s.jobServiceAsCaller(c).Update(c.Context(), status.ID, session); err != nil {
 		return SessionState{}, err
 	}
-	return s.getSession(c, None{})
+	return s.getMaintenanceState(c, None{})
 }
 
-func (s *Server) deleteSession(c *Call, _ None) (None, error) {
-	status, _, err := s.findSession(c)
+func (s *Server) deleteMaintenanceSession(c *Call, _ None) (None, error) {
+	status, _, err := s.maintenanceSessionFromPath(c)
 	if err != nil {
 		return None{}, err
 	}
-	return None{}, s.jobsForCaller(c).Delete(c.Context(), status.ID, "deleted over HTTP")
+	return None{}, s.jobServiceAsCaller(c).Delete(c.Context(), status.ID, "deleted over HTTP")
 }

@@ -145,8 +145,8 @@ func expectSession(f func(t require.TestingT, s session)) rowCheck {
 	return func(t require.TestingT, r *serverFixture) { f(t, r.runSessionLifecycle(t)) }
 }
 
-// handleAsync creates a session for the year 2999 with a change to its body, and returns the answer and the detail.
-func handleAsync(t require.TestingT, r *serverFixture, change string) (int, api.SessionDetail) {
+// newAsyncCapableHandler creates a session for the year 2999 with a change to its body, and returns the answer and the detail.
+func newAsyncCapableHandler(t require.TestingT, r *serverFixture, change string) (int, api.SessionDetail) {
 	var m maintenance.Session
 	require.NoError(t, m.Merge([]byte(`{"hosts": [], "state": "MAINTENANCE", "maintenance_at": "2999-01-01 00:00:00", "workflow": "default"}`)))
 	require.NoError(t, m.Merge([]byte(change)))
@@ -175,7 +175,7 @@ func maintenanceRows() map[string]rowCheck {
 	}
 	refused := func(change string) rowCheck {
 		return func(t require.TestingT, r *serverFixture) {
-			code, _ := handleAsync(t, r, change)
+			code, _ := newAsyncCapableHandler(t, r, change)
 			require.Equal(t, 422, code)
 		}
 	}
@@ -213,12 +213,12 @@ func maintenanceRows() map[string]rowCheck {
 			require.Equal(t, []string{nova1, nova2, nova3}, s.done.Session.Hosts)
 		}),
 		"request | hosts empty: discovered": func(t require.TestingT, r *serverFixture) {
-			_, d := handleAsync(t, r, `{}`)
+			_, d := newAsyncCapableHandler(t, r, `{}`)
 			require.Equal(t, []string{nova1, nova2, nova3}, d.Session.Hosts)
 		},
 		"request | state": refused(`{"state": "SCALE_IN"}`),
 		"request | maintenance_at": func(t require.TestingT, r *serverFixture) {
-			_, d := handleAsync(t, r, `{}`)
+			_, d := newAsyncCapableHandler(t, r, `{}`)
 			require.Equal(t, "MAINTENANCE", d.State)
 			require.Contains(t, d.Job.WaitReason, "2999")
 		},

@@ -32,62 +32,62 @@ func (s *Server) ncnContract() Contract {
 		},
 		Routes: []Route{
 			{"prepareEtcd", "PUT", "/etcd/{hostname}/prepare", adminScopes, ok,
-				"Prepare baremetal etcd for a master node to rejoin", s.handleNodeOperation(ncn.OpPrepareEtcd)},
+				"Prepare baremetal etcd for a master node to rejoin", s.newNodeOperationHandler(ncn.OpPrepareEtcd)},
 			{"preRebuildKubernetes", "POST", "/kubernetes/{hostname}/pre-rebuild", adminScopes, ok,
-				"Kubernetes node pre rebuild action", s.handleNodeOperation(ncn.OpPreRebuild)},
+				"Kubernetes node pre rebuild action", s.newNodeOperationHandler(ncn.OpPreRebuild)},
 			{"drainNode", "POST", "/kubernetes/{hostname}/drain", adminScopes, ok,
-				"Drain a Kubernetes node", s.handleNodeOperation(ncn.OpDrain)},
+				"Drain a Kubernetes node", s.newNodeOperationHandler(ncn.OpDrain)},
 			{"postRebuildKubernetes", "POST", "/kubernetes/{hostname}/post-rebuild", adminScopes, ok,
-				"Kubernetes node post rebuild action", s.handleNodeOperation(ncn.OpPostRebuildKube)},
+				"Kubernetes node post rebuild action", s.newNodeOperationHandler(ncn.OpPostRebuildKube)},
 			{"backupNode", "POST", "/ncn/{hostname}/backup", adminScopes, ok,
-				"Create a NCN backup", s.handleNodeOperation(ncn.OpBackup)},
+				"Create a NCN backup", s.newNodeOperationHandler(ncn.OpBackup)},
 			{"wipeNode", "POST", "/ncn/{hostname}/wipe", adminScopes, ok,
-				"Perform disk wipe on a NCN", s.handleNodeOperation(ncn.OpWipe)},
+				"Perform disk wipe on a NCN", s.newNodeOperationHandler(ncn.OpWipe)},
 			{"setBootParameters", "PUT", "/ncn/{hostname}/boot-parameters", adminScopes, ok,
-				"Set boot parameters before reboot a NCN", handleAsync(s.setBootParameters)},
+				"Set boot parameters before reboot a NCN", newAsyncCapableHandler(s.setBootParameters)},
 			{"rebootNode", "POST", "/ncn/{hostname}/reboot", adminScopes, ok,
-				"Perform reboot on a NCN", s.handleNodeOperation(ncn.OpReboot)},
+				"Perform reboot on a NCN", s.newNodeOperationHandler(ncn.OpReboot)},
 			{"restoreNode", "POST", "/ncn/{hostname}/restore", adminScopes, ok,
-				"Restore a NCN backup", s.handleNodeOperation(ncn.OpRestore)},
+				"Restore a NCN backup", s.newNodeOperationHandler(ncn.OpRestore)},
 			{"postRebuildNode", "POST", "/ncn/{hostname}/post-rebuild", adminScopes, ok,
-				"Perform post rebuild action on a NCN", handleAsync(s.postRebuild)},
+				"Perform post rebuild action on a NCN", newAsyncCapableHandler(s.runPostRebuild)},
 			{"validateNode", "POST", "/ncn/{hostname}/validate", readScopes, ok,
-				"Perform validation on a NCN", s.handleNodeOperation(ncn.OpValidate)},
+				"Perform validation on a NCN", s.newNodeOperationHandler(ncn.OpValidate)},
 			{"postUpgrade", "POST", "/ncn/{type}/post-upgrade", adminScopes, accepted,
-				"Perform post upgrade actions", Handle(s.postUpgrade).withParameters(nodeClass)},
+				"Perform post upgrade actions", Handle(s.submitPostUpgradeJob).withParameters(nodeClass)},
 
 			{"createRebootJob", "POST", "/ncn/reboot", adminScopes, accepted,
-				"Reboot nodes", s.createJob(ncn.OpReboot)},
+				"Reboot nodes", s.newCreateJobHandler(ncn.OpReboot)},
 			{"listRebootJobs", "GET", "/ncn/reboot", readScopes, ok,
-				"List reboot jobs", s.listJobs(ncn.OpReboot)},
+				"List reboot jobs", s.newListJobsHandler(ncn.OpReboot)},
 			{"getRebootJob", "GET", "/ncn/reboot/{reboot_job_id}", readScopes, ok,
-				"Get status of a reboot job", s.getJob(ncn.OpReboot)},
+				"Get status of a reboot job", s.newGetJobHandler(ncn.OpReboot)},
 			{"deleteRebootJob", "DELETE", "/ncn/reboot/{reboot_job_id}", adminScopes, ok,
-				"Delete a reboot job", s.deleteJob(ncn.OpReboot)},
+				"Delete a reboot job", s.newDeleteJobHandler(ncn.OpReboot)},
 			{"controlRebootJob", "POST", "/ncn/reboot/{reboot_job_id}/{action}", adminScopes, ok,
-				"Continue, retry, rerun, pause or resume a reboot job, or skip a host", s.controlJob(ncn.OpReboot)},
+				"Continue, retry, rerun, pause or resume a reboot job, or skip a host", s.newJobActionHandler(ncn.OpReboot)},
 			{"createRebuildJob", "POST", "/ncn/rebuild", adminScopes, accepted,
-				"Rebuild nodes", s.createJob(ncn.OpRebuild)},
+				"Rebuild nodes", s.newCreateJobHandler(ncn.OpRebuild)},
 			{"listRebuildJobs", "GET", "/ncn/rebuild", readScopes, ok,
-				"List rebuild jobs", s.listJobs(ncn.OpRebuild)},
+				"List rebuild jobs", s.newListJobsHandler(ncn.OpRebuild)},
 			{"getRebuildJob", "GET", "/ncn/rebuild/{rebuild_job_id}", readScopes, ok,
-				"Get status of a rebuild job", s.getJob(ncn.OpRebuild)},
+				"Get status of a rebuild job", s.newGetJobHandler(ncn.OpRebuild)},
 			{"deleteRebuildJob", "DELETE", "/ncn/rebuild/{rebuild_job_id}", adminScopes, ok,
 				"Delete a rebuild job. A node that it has erased stays cordoned until a new rebuild job ends",
-				s.deleteJob(ncn.OpRebuild)},
+				s.newDeleteJobHandler(ncn.OpRebuild)},
 			{"controlRebuildJob", "POST", "/ncn/rebuild/{rebuild_job_id}/{action}", adminScopes, ok,
-				"Continue, retry, rerun, pause or resume a rebuild job, or skip a host", s.controlJob(ncn.OpRebuild)},
+				"Continue, retry, rerun, pause or resume a rebuild job, or skip a host", s.newJobActionHandler(ncn.OpRebuild)},
 			{"createRollbackJob", "POST", "/ncn/rollback", adminScopes, accepted,
-				"Rebuild nodes with the images that they ran before", s.createJob(ncn.OpRollback)},
+				"Rebuild nodes with the images that they ran before", s.newCreateJobHandler(ncn.OpRollback)},
 			{"getRollbackJob", "GET", "/ncn/rollback/{rollback_job_id}", readScopes, ok,
-				"Get status of a rollback job", s.getJob(ncn.OpRollback)},
+				"Get status of a rollback job", s.newGetJobHandler(ncn.OpRollback)},
 			{"controlRollbackJob", "POST", "/ncn/rollback/{rollback_job_id}/{action}", adminScopes, ok,
-				"Continue, pause or resume a rollback job, or skip a host", s.controlJob(ncn.OpRollback)},
+				"Continue, pause or resume a rollback job, or skip a host", s.newJobActionHandler(ncn.OpRollback)},
 
 			{"getOperation", "GET", "/operations/{id}", readScopes, ok,
-				"Get status of an operation that was answered with 202", s.getJob("")},
+				"Get status of an operation that was answered with 202", s.newGetJobHandler("")},
 			{"cancelOperation", "DELETE", "/operations/{id}", adminScopes, ok,
-				"Cancel an operation", s.deleteJob("")},
+				"Cancel an operation", s.newDeleteJobHandler("")},
 		},
 	}
 }
@@ -103,22 +103,22 @@ type ImageObject struct {
 	Version string `json:"version,omitempty"`
 }
 
-func handleAsync[In any](f func(*Call, In) (string, error)) Handler {
+func newAsyncCapableHandler[In any](f func(*Call, In) (string, error)) Handler {
 	h := Handle(f)
 	h.allowsAsync, h.otherCode = true, http.StatusAccepted
 	return h
 }
 
-// handleNodeOperation runs an operation without further arguments on the node that the path names.
-func (s *Server) handleNodeOperation(op ncn.Op) Handler {
-	return handleAsync(func(c *Call, _ None) (string, error) { return s.runOnNode(c, ncn.Spec{Op: op}) })
+// newNodeOperationHandler runs an operation without further arguments on the node that the path names.
+func (s *Server) newNodeOperationHandler(op ncn.Op) Handler {
+	return newAsyncCapableHandler(func(c *Call, _ None) (string, error) { return s.runOperationOnNode(c, ncn.Spec{Op: op}) })
 }
 
 func (s *Server) setBootParameters(c *Call, in BootParameters) (string, error) {
 	if in.Image == nil {
 		return "", lifecycle.Invalid.Errorf("the image is missing; give its path and version")
 	}
-	return s.runOnNode(c, ncn.Spec{Op: ncn.OpSetBootParameters, Image: (*bss.Image)(in.Image), GlobalData: s.GlobalData})
+	return s.runOperationOnNode(c, ncn.Spec{Op: ncn.OpSetBootParameters, Image: (*bss.Image)(in.Image), GlobalData: s.GlobalData})
 }
 
 // parseImage splits "PATH/VERSION", and returns nil for "".
@@ -130,16 +130,16 @@ func parseImage(id string) *bss.Image {
 	return &bss.Image{Path: id[:at], Version: strings.TrimPrefix(id[at:], "/")}
 }
 
-func (s *Server) postRebuild(c *Call, _ None) (string, error) {
-	docs, err := newestDocs(s.Docs)
+func (s *Server) runPostRebuild(c *Call, _ None) (string, error) {
+	docs, err := findNewestDocsRPM(s.Docs)
 	if err != nil {
 		return "", err
 	}
-	return s.runOnNode(c, ncn.Spec{Op: ncn.OpPostRebuild, Docs: docs})
+	return s.runOperationOnNode(c, ncn.Spec{Op: ncn.OpPostRebuild, Docs: docs})
 }
 
-// newestDocs returns the documentation package that was put into the folder last; "" when there is none.
-func newestDocs(folder string) (string, error) {
+// findNewestDocsRPM returns the documentation package that was put into the folder last; "" when there is none.
+func findNewestDocsRPM(folder string) (string, error) {
 	if folder == "" {
 		return "", nil
 	}
@@ -161,8 +161,8 @@ func newestDocs(folder string) (string, error) {
 	return filepath.Join(folder, newest.Name()), nil
 }
 
-// postUpgrade has the first node of the class do what the whole cluster needs.
-func (s *Server) postUpgrade(c *Call, _ None) (job.Status, error) {
+// submitPostUpgradeJob has the first node of the class do what the whole cluster needs.
+func (s *Server) submitPostUpgradeJob(c *Call, _ None) (job.Status, error) {
 	kind := c.PathValue("type")
 	role := lifecycle.Master
 	switch kind {
@@ -180,5 +180,5 @@ func (s *Server) postUpgrade(c *Call, _ None) (job.Status, error) {
 	if i < 0 {
 		return job.Status{}, lifecycle.NotFound.Errorf("the inventory has no %s node", role)
 	}
-	return s.submitJob(c, "/operations", ncn.Spec{Op: ncn.OpPostUpgrade, Hosts: []string{nodes[i].Name}})
+	return s.submitJobAndAccept(c, "/operations", ncn.Spec{Op: ncn.OpPostUpgrade, Hosts: []string{nodes[i].Name}})
 }

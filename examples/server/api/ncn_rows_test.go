@@ -37,7 +37,7 @@ var flow = []struct{ name, body string }{
 // nodeChange is a request, and what became of its node.
 type nodeChange struct {
 	reply
-	before, after string // [fakes.Cluster.Snapshot]
+	before, after string // [fakes.Cluster.DescribeNodeState]
 	was, is       lab.Node
 	calls         []fakes.Call
 	wire          []lab.Event
@@ -54,10 +54,10 @@ func (r *serverFixture) sendNodeRequest(name, host, body string) nodeChange {
 	ctx, world := context.Background(), r.lab.Cluster()
 	runs, _ := r.site.Journal.Find(ctx, lifecycle.Query{})
 	calls, events := len(world.Calls()), len(r.readWireEvents())
-	c := nodeChange{before: world.Snapshot(host), was: r.findNode(host), steps: map[string]lifecycle.Outcome{}}
+	c := nodeChange{before: world.DescribeNodeState(host), was: r.findNode(host), steps: map[string]lifecycle.Outcome{}}
 	verb, path, _ := strings.Cut(name, " ")
 	c.reply = r.sendRequest(r.admin, verb, strings.ReplaceAll(path, "{hostname}", host), body)
-	c.after, c.is, c.wire = world.Snapshot(host), r.findNode(host), r.readWireEvents()[events:]
+	c.after, c.is, c.wire = world.DescribeNodeState(host), r.findNode(host), r.readWireEvents()[events:]
 	for _, call := range world.Calls()[calls:] {
 		if call.Host == host {
 			c.calls = append(c.calls, call)
@@ -288,7 +288,7 @@ func ncnRows() map[string]rowCheck {
 	disarmed := func(t require.TestingT, r *serverFixture, _ nodeChange) { // the reboot has disarmed the node already
 		world := r.lab.Cluster()
 		world.AllowArmed(worker)
-		require.NoError(t, bss.Arm(context.Background(), r.site.NCN.BSS, world.Machine(worker).XName()))
+		require.NoError(t, bss.ArmDiskWipe(context.Background(), r.site.NCN.BSS, world.Machine(worker).XName()))
 		require.Equal(t, 200, r.sendRequest(r.admin, "POST", "/ncn/"+worker+"/post-rebuild", "").code)
 		require.False(t, r.findNode(worker).Armed)
 	}
@@ -317,7 +317,7 @@ func ncnRows() map[string]rowCheck {
 				require.Equal(t, []string{"node-exporter", "alertmanager"}, world.CephServices())
 				e, err := r.site.NCN.BSS.Get(context.Background(), world.Machine(storage).XName())
 				require.NoError(t, err)
-				commands, _ := bss.GetUser(e, "runcmd")
+				commands, _ := bss.GetUserData(e, "runcmd")
 				require.Contains(t, commands, "/srv/cray/scripts/common/pre-load-images.sh")
 				return
 			}
@@ -368,7 +368,7 @@ func ncnRows() map[string]rowCheck {
 			require.Equal(t, 400, r.runRebuildFlow(storage, after).code)
 		}),
 		after + " | worker: redeploy cps": expectSteps(worker, after, "projection").alsoExpect(worker, after, func(t require.TestingT, r *serverFixture, _ nodeChange) {
-			hosts, err := r.lab.Cluster().ProjectorHosts(context.Background(), worker)
+			hosts, err := r.lab.Cluster().ListCPSWorkers(context.Background(), worker)
 			require.NoError(t, err)
 			require.Len(t, hosts, 1)
 			require.NotEmpty(t, hosts[0].Pod)
@@ -391,7 +391,7 @@ func ncnRows() map[string]rowCheck {
 		boot + " | update cloud-init global data": expectSteps(worker, boot).alsoExpect(worker, boot, func(t require.TestingT, r *serverFixture, _ nodeChange) {
 			e, err := r.site.NCN.BSS.Get(context.Background(), bss.Global)
 			require.NoError(t, err)
-			value, _ := bss.GetMeta(e, "upgrade")
+			value, _ := bss.GetMetaData(e, "upgrade")
 			require.Equal(t, "2026-12", value)
 		}),
 		boot + " | set which image to boot": expectSteps(worker, boot).alsoExpect(worker, boot, func(t require.TestingT, r *serverFixture, c nodeChange) {
@@ -417,7 +417,7 @@ func ncnRows() map[string]rowCheck {
 			}
 		},
 		rebuilt + " | install latest docs-csm rpm": expectSteps(worker, rebuilt, "docs").alsoExpect(worker, rebuilt, func(t require.TestingT, r *serverFixture, _ nodeChange) {
-			_, installed := r.lab.Cluster().Machine(worker).Package("docs-csm")
+			_, installed := r.lab.Cluster().Machine(worker).InstalledPackage("docs-csm")
 			require.True(t, installed)
 		}),
 		rebuilt + " | metal.no-wipe=1":   expectSteps(worker, rebuilt, "disarm").alsoExpect(worker, rebuilt, disarmed),
@@ -532,7 +532,7 @@ func preRebuildRows() map[string]rowCheck {
 		require.Equal(t, 200, c.code, c.body)
 		e, err := r.site.NCN.BSS.Get(context.Background(), bss.Global)
 		require.NoError(t, err)
-		now, _ := bss.GetMeta(e, "first-master-hostname")
+		now, _ := bss.GetMetaData(e, "first-master-hostname")
 		require.NotEqual(t, first, now)
 	}
 	return map[string]rowCheck{

@@ -18,9 +18,9 @@ type object = map[string]any
 // securityScheme has the name that the NCN lifecycle API gave it.
 const securityScheme = "OAuth2Application"
 
-// openAPI describes the server's routes.
-func (s *Server) openAPI() object {
-	document := describeContracts("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, s.Contracts()...)
+// buildOpenAPIDocument describes the server's routes.
+func (s *Server) buildOpenAPIDocument() object {
+	document := contractsToOpenAPI("lifecycle", object{"url": cmp.Or(s.BasePath, "/")}, s.Contracts()...)
 	scheme := object{"type": "http", "scheme": "bearer"}
 	if s.TokenURL != "" {
 		scheme = object{"type": "oauth2", "flows": object{"clientCredentials": object{
@@ -34,9 +34,9 @@ func (s *Server) openAPI() object {
 	return document
 }
 
-// describeContracts returns an OpenAPI document, by the Go types that the handlers use. The version
+// contractsToOpenAPI returns an OpenAPI document, by the Go types that the handlers use. The version
 // is 3.0, because several generators of clients cannot read 3.1.
-func describeContracts(title string, server object, contracts ...Contract) object {
+func contractsToOpenAPI(title string, server object, contracts ...Contract) object {
 	paths, named := map[string]object{}, schemaRegistry{}
 	var tags []object
 	for _, c := range contracts {
@@ -49,7 +49,7 @@ func describeContracts(title string, server object, contracts ...Contract) objec
 			if paths[r.Path] == nil {
 				paths[r.Path] = object{}
 			}
-			paths[r.Path][strings.ToLower(r.Method)] = c.describeRoute(r, named)
+			paths[r.Path][strings.ToLower(r.Method)] = c.openAPIOperation(r, named)
 		}
 	}
 	license := object{"name": "Apache-2.0", "url": "https://www.apache.org/licenses/LICENSE-2.0"}
@@ -59,17 +59,17 @@ func describeContracts(title string, server object, contracts ...Contract) objec
 	}
 }
 
-func (c *Contract) describeRoute(r Route, named schemaRegistry) object {
+func (c *Contract) openAPIOperation(r Route, named schemaRegistry) object {
 	security := []object{}
 	for _, scope := range r.Scopes {
 		security = append(security, object{securityScheme: []string{scope}})
 	}
 	op := object{
 		"operationId": r.ID, "summary": r.Summary, "tags": []string{c.Title}, "security": security,
-		"parameters": describeParameters(r), "responses": c.describeResponses(r, named),
+		"parameters": openAPIParameters(r), "responses": c.openAPIResponses(r, named),
 	}
 	if h := r.Handler; h.request != nil {
-		op["requestBody"] = object{"required": !h.optional, "content": describeContent("application/json", named.schemaForType(h.request))}
+		op["requestBody"] = object{"required": !h.optional, "content": openAPIContent("application/json", named.schemaForType(h.request))}
 	}
 	return op
 }
@@ -82,7 +82,7 @@ type parameter struct {
 
 var pathParameter = regexp.MustCompile(`\{(\w+)\}`)
 
-func describeParameters(r Route) []object {
+func openAPIParameters(r Route) []object {
 	all, declared := []object{}, slices.Clone(r.Handler.parameters)
 	add := func(in string, p parameter) {
 		all = append(all, object{
@@ -109,14 +109,14 @@ func describeParameters(r Route) []object {
 	return all
 }
 
-func (c *Contract) describeResponses(r Route, named schemaRegistry) object {
+func (c *Contract) openAPIResponses(r Route, named schemaRegistry) object {
 	all := object{}
 	for _, code := range []int{r.Code, cmp.Or(r.Handler.otherCode, r.Code)} {
 		response, headers := object{"description": http.StatusText(code)}, object{}
 		if r.Handler.reply == fileType {
-			response["content"] = describeContent("*/*", object{"type": "string", "format": "binary"})
+			response["content"] = openAPIContent("*/*", object{"type": "string", "format": "binary"})
 		} else if r.Handler.reply != nil {
-			response["content"] = describeContent("application/json", named.schemaForType(r.Handler.reply))
+			response["content"] = openAPIContent("application/json", named.schemaForType(r.Handler.reply))
 		}
 		if len(r.Scopes) > 0 {
 			headers["X-Request-Id"] = object{"description": "The ID of the request.", "schema": stringSchema()}
@@ -130,12 +130,12 @@ func (c *Contract) describeResponses(r Route, named schemaRegistry) object {
 	_, problem := c.errorResponse(lifecycle.Internal)
 	for _, code := range append(slices.Collect(maps.Values(c.Codes)), http.StatusInternalServerError) {
 		all[strconv.Itoa(code)] = object{
-			"description": http.StatusText(code), "content": describeContent(c.problemType(), named.schemaForValue(problem)),
+			"description": http.StatusText(code), "content": openAPIContent(c.errorContentType(), named.schemaForValue(problem)),
 		}
 	}
 	return all
 }
 
-func describeContent(mediaType string, schema object) object {
+func openAPIContent(mediaType string, schema object) object {
 	return object{mediaType: object{"schema": schema}}
 }

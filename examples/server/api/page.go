@@ -13,7 +13,7 @@ var pageFiles embed.FS
 const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
 
-func servePage(name, mediaType string) http.HandlerFunc {
+func newEmbeddedFileHandler(name, mediaType string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", mediaType+"; charset=utf-8")
 		w.Header().Set("Content-Security-Policy", pagePolicy)

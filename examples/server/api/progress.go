@@ -27,13 +27,13 @@ func (s *Server) progressContract() Contract {
 			lifecycle.Invalid: 400, lifecycle.Unauthenticated: 401, lifecycle.Denied: 403, lifecycle.NotFound: 404,
 		},
 		Routes: []Route{
-			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first", Handle(s.summarizeJobs).withParameters(
+			{"listJobs", "GET", "/jobs", readScopes, ok, "List jobs, newest first", Handle(s.listJobSummaries).withParameters(
 				parameter{"open", "Only jobs that have not ended.", object{"type": "boolean"}},
 				parameter{"limit", "The maximum number of jobs.", limit})},
-			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", Handle(s.getProgress)},
-			{"getRun", "GET", "/runs/{id}", readScopes, ok, "Get the steps of one host's run", Handle(s.getRun)},
+			{"getJob", "GET", "/jobs/{id}", readScopes, ok, "Get the progress of a job", Handle(s.getJobProgress)},
+			{"getRun", "GET", "/runs/{id}", readScopes, ok, "Get the steps of one host's run", Handle(s.getRunProgress)},
 			{"getTolerance", "GET", "/tolerance", readScopes, ok,
-				"Get the fault tolerance of etcd and Ceph", Handle(s.getTolerance)},
+				"Get the fault tolerance of etcd and Ceph", Handle(s.getCachedFaultTolerance)},
 		},
 	}
 }
@@ -69,7 +69,7 @@ type JobProgress struct {
 	Next []string `json:"next,omitempty"`
 }
 
-func (s *Server) summarizeJobs(c *Call, _ None) (JobSummaries, error) {
+func (s *Server) listJobSummaries(c *Call, _ None) (JobSummaries, error) {
 	query := c.URL.Query()
 	open, err := strconv.ParseBool(cmp.Or(query.Get("open"), "false"))
 	if err != nil {
@@ -89,7 +89,7 @@ func (s *Server) summarizeJobs(c *Call, _ None) (JobSummaries, error) {
 	}
 	for _, j := range all {
 		summary := JobSummary{
-			ID: j.ID, Operation: operationOf(j), State: j.State, Paused: j.Paused, Actor: j.Actor, Began: j.Began,
+			ID: j.ID, Operation: jobOperationOrKind(j), State: j.State, Paused: j.Paused, Actor: j.Actor, Began: j.Began,
 			Counts: map[job.HostState]int{},
 		}
 		for _, h := range j.Hosts {
@@ -101,19 +101,19 @@ func (s *Server) summarizeJobs(c *Call, _ None) (JobSummaries, error) {
 	return reply, nil
 }
 
-func operationOf(j job.Status) string {
+func jobOperationOrKind(j job.Status) string {
 	if spec, err := job.SpecOf[ncn.Spec](j); err == nil {
 		return string(spec.Op)
 	}
 	return j.Kind
 }
 
-func (s *Server) getProgress(c *Call, _ None) (JobProgress, error) {
+func (s *Server) getJobProgress(c *Call, _ None) (JobProgress, error) {
 	j, err := s.Jobs.Overview(c.Context(), c.PathValue("id"))
 	if err != nil {
 		return JobProgress{}, err
 	}
-	p := JobProgress{Job: j, Operation: operationOf(j), Now: time.Now().UTC(), Next: s.listNextCommands(j)}
+	p := JobProgress{Job: j, Operation: jobOperationOrKind(j), Now: time.Now().UTC(), Next: s.suggestNcnctlCommands(j)}
 	p.Job.Spec = nil // may have the metadata of plug-ins
 	if left, ok := estimateTimeLeft(j, p.Now); ok {
 		p.SecondsLeft = new(int(left.Round(time.Second).Seconds()))
@@ -124,8 +124,8 @@ func (s *Server) getProgress(c *Call, _ None) (JobProgress, error) {
 // maxAdvisedHosts is the number of failed hosts that get a command of their own.
 const maxAdvisedHosts = 3
 
-// listNextCommands leaves the repair of a node to "ncnctl show", which asks the node.
-func (s *Server) listNextCommands(j job.Status) (commands []string) {
+// suggestNcnctlCommands leaves the repair of a node to "ncnctl show", which asks the node.
+func (s *Server) suggestNcnctlCommands(j job.Status) (commands []string) {
 	if _, isLocal := s.Site.Journal.(*journal.Dir); j.NeedsHandover && isLocal {
 		return []string{"ncnctl move NODE"}
 	} else if j.NeedsHandover {

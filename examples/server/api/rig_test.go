@@ -61,7 +61,7 @@ func startLab(t *testing.T, cfg lab.Config) *lab.Lab {
 func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Handler) *serverFixture {
 	s, err := site.Load(l.SiteFile())
 	require.NoError(t, err)
-	text, err := os.ReadFile(l.ServerFile())
+	text, err := os.ReadFile(l.ServerConfigPath())
 	require.NoError(t, err)
 	var file struct {
 		Tokens struct {
@@ -73,7 +73,7 @@ func newServerFixture(t *testing.T, l *lab.Lab, wrap func(http.Handler) http.Han
 	r := &serverFixture{lab: l, site: s, folder: t.TempDir()}
 	stop, ended := make(chan struct{}), make(chan error, 1)
 	server := api.New(api.Config{
-		Site: s.NCN, Jobs: site.NewJobs(s.NCN, s.Compute, r.notes.maintenanceConfig(r.folder)).With(lifecycle.WithStop(stop)),
+		Site: s.NCN, Jobs: site.NewJobService(s.NCN, s.Compute, r.notes.maintenanceConfig(r.folder)).With(lifecycle.WithStop(stop)),
 		Authorize: bearer.New(file.Tokens.Config).Authorize, TokenURL: file.Tokens.URL,
 		Docs: filepath.Dir(l.SiteFile()), GlobalData: map[string]any{"upgrade": "2026-12"},
 		Log: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),

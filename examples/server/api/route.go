@@ -57,8 +57,8 @@ func (h Handler) withParameters(parameters ...parameter) Handler {
 	return h
 }
 
-// withSuccessCode documents a second code of success.
-func (h Handler) withSuccessCode(code int) Handler {
+// withExtraSuccessCode documents a second code of success.
+func (h Handler) withExtraSuccessCode(code int) Handler {
 	h.otherCode = code
 	return h
 }
@@ -133,8 +133,8 @@ func (c *Call) Accepted(path string) {
 	c.Reply.Set("Location", c.prefix+path)
 }
 
-// faultError stands for an error whose text is only for the log.
-func (c *Call) faultError() error {
+// opaqueInternalError stands for an error whose text is only for the log.
+func (c *Call) opaqueInternalError() error {
 	return lifecycle.Internal.Errorf("the server has a fault: its log has more under request %s", c.ID)
 }
 
@@ -151,7 +151,7 @@ func (c *Contract) errorResponse(err error) (code int, body any) {
 	return c.Problem(code, err)
 }
 
-func (c *Contract) problemType() string { return cmp.Or(c.ProblemType, "application/json") }
+func (c *Contract) errorContentType() string { return cmp.Or(c.ProblemType, "application/json") }
 
 var requestIDPattern = regexp.MustCompile(`^[\w.:-]{1,64}$`)
 
@@ -171,11 +171,11 @@ func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handle
 		}
 		call.Reply.Set("X-Request-Id", call.ID)
 		call.Reply.Set("Content-Type", "application/json")
-		reply, err := s.callHandler(r, call)
+		reply, err := s.authorizeAndCallHandler(r, call)
 		level, why := slog.LevelInfo, ""
 		if err != nil {
 			call.Code, reply = c.errorResponse(err)
-			call.Reply.Set("Content-Type", c.problemType())
+			call.Reply.Set("Content-Type", c.errorContentType())
 			why = err.Error()
 			if call.Code == http.StatusInternalServerError {
 				level = slog.LevelError
@@ -187,11 +187,11 @@ func (s *Server) newRouteHandler(c Contract, r Route, prefix string) http.Handle
 	})
 }
 
-func (s *Server) callHandler(r Route, call *Call) (reply any, err error) {
+func (s *Server) authorizeAndCallHandler(r Route, call *Call) (reply any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			s.Log.Error("panic", "id", call.ID, "panic", p, "stack", string(debug.Stack()))
-			err = call.faultError()
+			err = call.opaqueInternalError()
 		}
 	}()
 	if len(r.Scopes) > 0 {

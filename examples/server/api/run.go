@@ -32,7 +32,7 @@ type StepProgress struct {
 	WaitsFor string `json:"waitsFor,omitempty"`
 }
 
-func (s *Server) getRun(c *Call, _ None) (RunProgress, error) {
+func (s *Server) getRunProgress(c *Call, _ None) (RunProgress, error) {
 	id := c.PathValue("id")
 	unknown := lifecycle.NotFound.Errorf("there is no run %.80q of a host", id)
 	if lifecycle.CheckRunID(id) != nil || s.Site.Journal == nil {
@@ -47,7 +47,7 @@ func (s *Server) getRun(c *Call, _ None) (RunProgress, error) {
 		return RunProgress{}, unknown
 	}
 	reply := RunProgress{ID: id, Host: run.Target, State: run.State, Steps: []StepProgress{}}
-	starts, current := findStartTimes(records), findCurrentStep(run, records)
+	starts, current := findStepStartTimes(records), findCurrentStep(run, records)
 	for i, step := range run.Steps {
 		p := StepProgress{ID: step.ID, Summary: step.Summary, Effect: step.Effect, Help: step.Help}
 		switch {
@@ -63,9 +63,9 @@ func (s *Server) getRun(c *Call, _ None) (RunProgress, error) {
 	return reply, nil
 }
 
-// findStartTimes returns, by step, the time of the record before the step's last attempt. A step
+// findStepStartTimes returns, by step, the time of the record before the step's last attempt. A step
 // may wait for long before its own first record.
-func findStartTimes(records []lifecycle.Record) map[string]time.Time {
+func findStepStartTimes(records []lifecycle.Record) map[string]time.Time {
 	starts, hasIntent := map[string]time.Time{}, map[string]bool{}
 	for i, r := range records {
 		isIntent := r.Type == lifecycle.RecordIntent
@@ -101,7 +101,7 @@ func findCurrentStep(run lifecycle.Status, records []lifecycle.Record) int {
 // waitReasons has the present wait of each run that this process drives.
 type waitReasons struct{ byRun sync.Map }
 
-func (w *waitReasons) handleEvent(e lifecycle.Event) {
+func (w *waitReasons) recordOrClearWait(e lifecycle.Event) {
 	if e.Type == lifecycle.EventWait && e.Step != "" {
 		w.byRun.Store(e.Run, e)
 	} else {

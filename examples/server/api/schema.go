@@ -136,13 +136,13 @@ func (s schemaRegistry) registerSchema(t reflect.Type) object {
 		s[name] = stringSchema(values...)
 	} else if s[name] == nil {
 		s[name] = object{"type": "object"}
-		s.addFields(name, t)
+		s.addStructProperties(name, t)
 	}
 	return object{"$ref": "#/components/schemas/" + name}
 }
 
-// addFields gives a named schema the fields of a struct, also those of embedded structs.
-func (s schemaRegistry) addFields(name string, t reflect.Type) {
+// addStructProperties gives a named schema the fields of a struct, also those of embedded structs.
+func (s schemaRegistry) addStructProperties(name string, t reflect.Type) {
 	properties, required := object{}, []string{}
 	for _, f := range reflect.VisibleFields(t) {
 		key, options, _ := strings.Cut(f.Tag.Get("json"), ",")

@@ -65,10 +65,10 @@ func New(cfg Config) *Server {
 // are served only if Jobs has their kinds.
 func (s *Server) Contracts() []Contract {
 	all := []Contract{s.ncnContract()}
-	if s.Jobs.Accepts(maintenance.Session{}) {
+	if s.Jobs.SupportsKind(maintenance.Session{}) {
 		all = append(all, s.maintenanceContract())
 	}
-	if s.Jobs.Accepts(crus.Spec{}) {
+	if s.Jobs.SupportsKind(crus.Spec{}) {
 		all = append(all, s.crusContract())
 	}
 	return append(all, s.progressContract())
@@ -76,7 +76,7 @@ func (s *Server) Contracts() []Contract {
 
 // Serve drives all jobs of the site until ctx ends, also those that other programs created.
 func (s *Server) Serve(ctx context.Context) error {
-	return s.Jobs.With(lifecycle.WithObserver(s.waits.handleEvent)).Serve(ctx)
+	return s.Jobs.With(lifecycle.WithObserver(s.waits.recordOrClearWait)).Serve(ctx)
 }
 
 // Handler returns the routes of all contracts. Everybody may get /healthz, /readyz, /openapi.json,
@@ -93,32 +93,32 @@ func (s *Server) Handler() http.Handler {
 	}
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, "ok") })
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, r *http.Request) {
-		if err := s.Check(r.Context()); err != nil {
+		if err := s.CheckInventory(r.Context()); err != nil {
 			writeJSON(w, http.StatusServiceUnavailable, ResponseError{Message: err.Error()})
 			return
 		}
 		writeJSON(w, http.StatusOK, "ok")
 	})
-	mux.Handle("GET /openapi.json", serveDocument(s.openAPI))
-	mux.Handle("GET /openapi-boot.json", serveDocument(bootOpenAPI))
-	mux.HandleFunc("GET /{$}", servePage("index.html", "text/html"))
-	mux.HandleFunc("GET /page.css", servePage("page.css", "text/css"))
-	mux.HandleFunc("GET /page.js", servePage("page.js", "text/javascript"))
+	mux.Handle("GET /openapi.json", newJSONDocumentHandler(s.buildOpenAPIDocument))
+	mux.Handle("GET /openapi-boot.json", newJSONDocumentHandler(buildBootOpenAPIDocument))
+	mux.HandleFunc("GET /{$}", newEmbeddedFileHandler("index.html", "text/html"))
+	mux.HandleFunc("GET /page.css", newEmbeddedFileHandler("page.css", "text/css"))
+	mux.HandleFunc("GET /page.js", newEmbeddedFileHandler("page.js", "text/javascript"))
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusNotFound, ResponseError{Message: "there is no such route: see /openapi.json"})
 	})
-	return trimTrailingSlash(mux)
+	return setHeadersAndTrimSlash(mux)
 }
 
-func serveDocument(describe func() object) http.Handler {
+func newJSONDocumentHandler(describe func() object) http.Handler {
 	document := sync.OnceValue(describe)
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, http.StatusOK, document())
 	})
 }
 
-// trimTrailingSlash removes a slash at the end of a request's path.
-func trimTrailingSlash(next http.Handler) http.Handler {
+// setHeadersAndTrimSlash removes a slash at the end of a request's path.
+func setHeadersAndTrimSlash(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -133,9 +133,9 @@ func trimTrailingSlash(next http.Handler) http.Handler {
 	})
 }
 
-// Check returns an error when the inventory does not answer. The error is of kind [lifecycle.Invalid] when a node is called
+// CheckInventory returns an error when the inventory does not answer. The error is of kind [lifecycle.Invalid] when a node is called
 // "reboot" or "rebuild", because these are words of the routes.
-func (s *Server) Check(ctx context.Context) error {
+func (s *Server) CheckInventory(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	nodes, err := s.Site.Inventory.Nodes(ctx)

@@ -28,11 +28,11 @@ const (
 	toleranceTimeout = 30 * time.Second
 )
 
-func (s *Server) getTolerance(c *Call, _ None) (ClusterTolerance, error) {
-	return s.tolerance.Get(c.Context(), false, "etcd and Ceph", s.fetchTolerance)
+func (s *Server) getCachedFaultTolerance(c *Call, _ None) (ClusterTolerance, error) {
+	return s.tolerance.Get(c.Context(), false, "etcd and Ceph", s.fetchEtcdCephTolerance)
 }
 
-func (s *Server) fetchTolerance(ctx context.Context) (t ClusterTolerance, expires time.Time, _ error) {
+func (s *Server) fetchEtcdCephTolerance(ctx context.Context) (t ClusterTolerance, expires time.Time, _ error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), toleranceTimeout) // other callers share the answer
 	defer cancel()
 	var asking sync.WaitGroup

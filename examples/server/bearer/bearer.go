@@ -82,7 +82,7 @@ func (v *Verifier) Authorize(r *http.Request) (api.Caller, error) {
 	if err != nil {
 		return api.Caller{}, lifecycle.Unauthenticated.Errorf("the bearer token is no JWT with a public-key signature")
 	}
-	payload, err := v.keys.verifyToken(r.Context(), token)
+	payload, err := v.keys.verifySignatureWithRefresh(r.Context(), token)
 	if err != nil {
 		return api.Caller{}, err
 	}
@@ -94,7 +94,7 @@ func (v *Verifier) Authorize(r *http.Request) (api.Caller, error) {
 	if err := v.checkClaims(standard); err != nil {
 		return api.Caller{}, err
 	}
-	return api.Caller{Name: standard.Subject, Scopes: v.findScopes(all)}, nil
+	return api.Caller{Name: standard.Subject, Scopes: v.scopesFromClaims(all)}, nil
 }
 
 func (v *Verifier) checkClaims(c jwt.Claims) error {
@@ -114,7 +114,7 @@ func (v *Verifier) checkClaims(c jwt.Claims) error {
 	return nil
 }
 
-func (v *Verifier) findScopes(claims map[string]any) (scopes []string) {
+func (v *Verifier) scopesFromClaims(claims map[string]any) (scopes []string) {
 	var values []string
 	for _, path := range v.config.Claims {
 		values = append(values, readClaim(claims, path)...)

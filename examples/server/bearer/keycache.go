@@ -43,21 +43,21 @@ type keySet struct {
 	fetched time.Time
 }
 
-// verifyToken returns the payload of a token that one of the keys has signed.
-func (c *keyCache) verifyToken(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
+// verifySignatureWithRefresh returns the payload of a token that one of the keys has signed.
+func (c *keyCache) verifySignatureWithRefresh(ctx context.Context, token *jose.JSONWebSignature) ([]byte, error) {
 	// One request renews old keys. The others do not wait for the issuer.
 	if set := c.current.Load(); set != nil && time.Since(set.fetched) > maxKeyAge && c.fetching.TryLock() {
-		c.refreshKeys(ctx)
+		c.refreshKeysUnlessRecent(ctx)
 		c.fetching.Unlock()
 	}
-	if payload, ok := c.current.Load().verifyToken(token); ok {
+	if payload, ok := c.current.Load().verifySignature(token); ok {
 		return payload, nil
 	}
 	c.fetching.Lock()
-	c.refreshKeys(ctx)
+	c.refreshKeysUnlessRecent(ctx)
 	isUnreachable := c.lastErr != nil
 	c.fetching.Unlock()
-	if payload, ok := c.current.Load().verifyToken(token); ok {
+	if payload, ok := c.current.Load().verifySignature(token); ok {
 		return payload, nil
 	}
 	if isUnreachable {
@@ -66,7 +66,7 @@ func (c *keyCache) verifyToken(ctx context.Context, token *jose.JSONWebSignature
 	return nil, lifecycle.Unauthenticated.Errorf("no key of the issuer has signed the bearer token")
 }
 
-func (s *keySet) verifyToken(token *jose.JSONWebSignature) (payload []byte, ok bool) {
+func (s *keySet) verifySignature(token *jose.JSONWebSignature) (payload []byte, ok bool) {
 	if s == nil {
 		return nil, false
 	}
@@ -82,8 +82,8 @@ func (s *keySet) verifyToken(token *jose.JSONWebSignature) (payload []byte, ok b
 	return nil, false
 }
 
-// refreshKeys fetches the keys, unless the last attempt is recent. The caller holds c.fetching.
-func (c *keyCache) refreshKeys(ctx context.Context) {
+// refreshKeysUnlessRecent fetches the keys, unless the last attempt is recent. The caller holds c.fetching.
+func (c *keyCache) refreshKeysUnlessRecent(ctx context.Context) {
 	if time.Since(c.lastAttempt) < minFetchInterval {
 		return
 	}

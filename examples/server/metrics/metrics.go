@@ -167,7 +167,7 @@ func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, e
 		if err != nil {
 			return nil, lifecycle.WrapHost(err, n.Name)
 		}
-		if bss.IsArmed(entry) {
+		if bss.IsDiskWipeArmed(entry) {
 			count++
 		}
 	}
@@ -175,13 +175,13 @@ func (c *Collector) countArmedNodes(ctx context.Context) ([]prometheus.Metric, e
 }
 
 func (c *Collector) countRunsNeedingPerson(ctx context.Context) ([]prometheus.Metric, error) {
-	hosts, err := c.findHosts(ctx)
+	hosts, err := c.listManagementAndStuckHosts(ctx)
 	if err != nil {
 		return nil, err
 	}
 	count := 0
 	for host := range hosts {
-		last, err := c.findLastRun(ctx, host)
+		last, err := c.findLastMutatingRun(ctx, host)
 		if err != nil {
 			return nil, err
 		}
@@ -196,9 +196,9 @@ func needsPerson(s lifecycle.State) bool {
 	return s == lifecycle.StateNeedsHuman || s == lifecycle.StateUnknown
 }
 
-// findHosts returns the management nodes, and those other hosts, such as compute nodes, that need a
+// listManagementAndStuckHosts returns the management nodes, and those other hosts, such as compute nodes, that need a
 // person in a job that is not done.
-func (c *Collector) findHosts(ctx context.Context) (map[string]bool, error) {
+func (c *Collector) listManagementAndStuckHosts(ctx context.Context) (map[string]bool, error) {
 	hosts := map[string]bool{}
 	nodes, err := c.site.Inventory.Nodes(ctx)
 	if err != nil {
@@ -225,8 +225,8 @@ func (c *Collector) findHosts(ctx context.Context) (map[string]bool, error) {
 	return hosts, err
 }
 
-// findLastRun passes over runs that have changed nothing, because these repair nothing either.
-func (c *Collector) findLastRun(ctx context.Context, host string) (lifecycle.RunSummary, error) {
+// findLastMutatingRun passes over runs that have changed nothing, because these repair nothing either.
+func (c *Collector) findLastMutatingRun(ctx context.Context, host string) (lifecycle.RunSummary, error) {
 	for q := (lifecycle.Query{Target: host, Limit: 4}); ; {
 		heads, err := c.site.Journal.Find(ctx, q)
 		for _, h := range heads {

@@ -17,9 +17,9 @@ func Value(params, key string) string {
 	return last
 }
 
-// NoWipe returns the value of metal.no-wipe for dracut. The value is "0" if the parameter is missing, or if it has several
+// NoWipeValue returns the value of metal.no-wipe for dracut. The value is "0" if the parameter is missing, or if it has several
 // different values, because their precedence is undefined.
-func NoWipe(params string) string {
+func NoWipeValue(params string) string {
 	seen := ""
 	for _, word := range strings.Fields(params) {
 		if v, ok := strings.CutPrefix(word, "metal.no-wipe="); ok {

@@ -29,7 +29,7 @@ func (c *Cluster) formatHealth() string {
 		if c.noout[node] {
 			flags = append(flags, "host "+node+" has flags noout")
 		}
-		if c.IsRunning(node) {
+		if c.AreDaemonsRunning(node) {
 			continue
 		}
 		if rank < monitors {
@@ -139,7 +139,7 @@ func (c *Cluster) formatOSDDump() string {
 	out := "epoch 7\nfsid " + FSID + "\n"
 	for _, id := range slices.Sorted(maps.Keys(c.osds)) {
 		osd, state, use := c.osds[id], "up  ", "in  weight 1"
-		if !c.IsRunning(osd.node) {
+		if !c.AreDaemonsRunning(osd.node) {
 			state = "down"
 		}
 		if osd.out {
@@ -167,7 +167,7 @@ func (c *Cluster) formatOSDTree() string {
 		nodes = append(nodes, item{ID: -2 - i, Name: node, Type: "host", Weight: -1, Children: c.OSDsOf(node)})
 		for _, id := range c.OSDsOf(node) {
 			osd := item{ID: id, Name: fmt.Sprintf("osd.%d", id), Type: "osd", Status: "up"}
-			if !c.IsRunning(node) {
+			if !c.AreDaemonsRunning(node) {
 				osd.Status = "down"
 			}
 			if !c.osds[id].out {
@@ -209,7 +209,7 @@ func (c *Cluster) runOSDCommand(verb string, args []string) (stdout, stderr stri
 		switch {
 		case osd == nil:
 			return "", fmt.Sprintf("osd.%d does not exist\n", ids[0]), 0
-		case c.IsRunning(osd.node):
+		case c.AreDaemonsRunning(osd.node):
 			return "", fmt.Sprintf("Error EBUSY: osd.%d is not `down`.\n", ids[0]), 16
 		case !osd.moved:
 			return "", fmt.Sprintf("Error EBUSY: OSD(s) %d have 14 pgs currently mapped to them. \n", ids[0]), 16
@@ -234,7 +234,7 @@ func (c *Cluster) markOSDInOrOut(id int, verb string) string {
 	c.clock.ScheduleAfter(c.moveTime, func() {
 		hosts := map[string]bool{}
 		for _, other := range c.osds {
-			if !other.out && c.IsRunning(other.node) {
+			if !other.out && c.AreDaemonsRunning(other.node) {
 				hosts[other.node] = true
 			}
 		}
@@ -250,9 +250,9 @@ func (c *Cluster) osdsOKToStop(ids []int, list string) (stdout, stderr string, s
 		if osd.moved {
 			continue
 		}
-		if stops := slices.Contains(ids, id); stops || !c.IsRunning(osd.node) {
+		if stops := slices.Contains(ids, id); stops || !c.AreDaemonsRunning(osd.node) {
 			missing[osd.node] = true
-			more = more || stops && c.IsRunning(osd.node)
+			more = more || stops && c.AreDaemonsRunning(osd.node)
 		}
 	}
 	ok := !more || len(missing) < 2
@@ -295,7 +295,7 @@ func (c *Cluster) runOrchCommand(args []string) (stdout, stderr string, status i
 	case strings.HasPrefix(line, "daemon redeploy "):
 		for _, node := range c.hosts.StorageNodes() {
 			if c.hosts.IsUp(node) && slices.Contains(c.hosts.Daemons(node), last) {
-				c.SetRunning(node, true)
+				c.SetDaemonsRunning(node, true)
 				return fmt.Sprintf("Scheduled to redeploy %s on host '%s'\n", last, node), "", 0
 			}
 		}
@@ -304,8 +304,8 @@ func (c *Cluster) runOrchCommand(args []string) (stdout, stderr string, status i
 	return "", "Error EINVAL: invalid command\n", 22
 }
 
-// imageOptions are the options of Ceph that name container images.
-func imageOptions() []string {
+// containerImageOptionNames are the options of Ceph that name container images.
+func containerImageOptionNames() []string {
 	const prefix = "mgr/cephadm/container_image_"
 	return []string{"container_image", prefix + "prometheus", prefix + "node_exporter", prefix + "alertmanager", prefix + "grafana"}
 }

@@ -76,11 +76,11 @@ func (c *Cluster) AddOSD(node string) int {
 
 // DownNodes returns the storage nodes whose daemons do not run.
 func (c *Cluster) DownNodes() []string {
-	return slices.DeleteFunc(c.hosts.StorageNodes(), c.IsRunning)
+	return slices.DeleteFunc(c.hosts.StorageNodes(), c.AreDaemonsRunning)
 }
 
-// IsRunning reports whether the daemons of a node run.
-func (c *Cluster) IsRunning(node string) bool { return c.hosts.IsUp(node) && !c.down[node] }
+// AreDaemonsRunning reports whether the daemons of a node run.
+func (c *Cluster) AreDaemonsRunning(node string) bool { return c.hosts.IsUp(node) && !c.down[node] }
 
 // monitorNodes returns the nodes that have a monitor.
 func (c *Cluster) monitorNodes() []string {
@@ -92,7 +92,7 @@ func (c *Cluster) monitorNodes() []string {
 func (c *Cluster) monitorQuorum() (quorum []string, all int) {
 	nodes := c.monitorNodes()
 	for _, node := range nodes {
-		if c.IsRunning(node) {
+		if c.AreDaemonsRunning(node) {
 			quorum = append(quorum, node)
 		}
 	}
@@ -109,19 +109,19 @@ func (c *Cluster) OSDsOf(node string) (ids []int) {
 	return ids
 }
 
-// SetRunning starts or stops the daemons of a node.
-func (c *Cluster) SetRunning(node string, runs bool) {
+// SetDaemonsRunning starts or stops the daemons of a node.
+func (c *Cluster) SetDaemonsRunning(node string, runs bool) {
 	if c.down == nil {
 		c.down = map[string]bool{}
 	}
 	c.down[node] = !runs
 }
 
-// IsMoved reports whether the data of an existing OSD were moved to other OSDs.
-func (c *Cluster) IsMoved(osd int) bool { return c.osds[osd].moved }
+// IsOSDDataMoved reports whether the data of an existing OSD were moved to other OSDs.
+func (c *Cluster) IsOSDDataMoved(osd int) bool { return c.osds[osd].moved }
 
-// Services returns the services deployed with `ceph orch apply`, in the order of the commands.
-func (c *Cluster) Services() []string { return slices.Clone(c.services) }
+// DeployedServices returns the services deployed with `ceph orch apply`, in the order of the commands.
+func (c *Cluster) DeployedServices() []string { return slices.Clone(c.services) }
 
-// ReportCrash adds a crash report, about which Ceph warns until the report is archived.
-func (c *Cluster) ReportCrash() { c.crashes++ }
+// AddCrashReport adds a crash report, about which Ceph warns until the report is archived.
+func (c *Cluster) AddCrashReport() { c.crashes++ }

@@ -20,13 +20,13 @@ func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer
 	able := func(args ...string) bool { _, _, status := c.RunCommand(args...); return status == 0 }
 	switch name {
 	case "ncn.ceph-status":
-		c.printStatus(args[0], stdout)
+		c.printNodeStatus(args[0], stdout)
 	case "ncn.ceph-noout":
 		ceph("osd", args[0]+"-group", "noout", args[1])
 	case "ncn.ceph-archive":
 		ceph("crash", "archive-all")
 	case "ncn.ceph-images":
-		for _, option := range imageOptions() {
+		for _, option := range containerImageOptionNames() {
 			out, _ := ceph("config", "get", "mgr", option)
 			_, _ = io.WriteString(stdout, out)
 		}
@@ -72,8 +72,8 @@ func (c *Cluster) RunScript(name string, args []string, stdout, stderr io.Writer
 	return exitStatus
 }
 
-// printStatus simulates ceph-status.sh.
-func (c *Cluster) printStatus(node string, stdout io.Writer) {
+// printNodeStatus simulates ceph-status.sh.
+func (c *Cluster) printNodeStatus(node string, stdout io.Writer) {
 	health := c.formatHealth()
 	summary, _, _ := strings.Cut(health, "\n")
 	fmt.Fprintln(stdout, "health "+summary)
@@ -98,7 +98,7 @@ func (c *Cluster) printStatus(node string, stdout io.Writer) {
 	if c.noout[node] {
 		fmt.Fprintln(stdout, "noout")
 	}
-	if len(ids) == 0 && !slices.Contains(c.monitorNodes(), node) || c.IsRunning(node) {
+	if len(ids) == 0 && !slices.Contains(c.monitorNodes(), node) || c.AreDaemonsRunning(node) {
 		fmt.Fprintln(stdout, "up")
 	}
 }

@@ -33,8 +33,8 @@ func AuthorizedKey(key ed25519.PrivateKey) string {
 	return "ssh-ed25519 " + base64.StdEncoding.EncodeToString(b)
 }
 
-// Disk derives the WWN and the serial number of a disk from seed.
-func Disk(seed ...any) (wwn, serial string) {
+// DiskWWNAndSerial derives the WWN and the serial number of a disk from seed.
+func DiskWWNAndSerial(seed ...any) (wwn, serial string) {
 	id := UUID(slices.Concat([]any{"disk"}, seed)...)
 	return "0x5" + strings.ReplaceAll(id, "-", "")[:15], "S" + strings.ToUpper(id[:8])
 }

@@ -47,13 +47,13 @@ type result struct {
 func main() {
 	profile := flag.String("profile", "", "file for a processor profile")
 	flag.Parse()
-	if err := handleRequest(*profile); err != nil {
+	if err := runBenchmarkFromStdin(*profile); err != nil {
 		log.Fatal(err)
 	}
 }
 
-// handleRequest reads the orders, and answers.
-func handleRequest(profile string) error {
+// runBenchmarkFromStdin reads the orders, and answers.
+func runBenchmarkFromStdin(profile string) error {
 	if profile != "" {
 		f, err := os.Create(profile)
 		if err != nil {
@@ -68,15 +68,15 @@ func handleRequest(profile string) error {
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
 		return err
 	}
-	a, err := runBackup(o)
+	a, err := measureBackup(o)
 	if err != nil {
 		return err
 	}
 	return json.NewEncoder(os.Stdout).Encode(a)
 }
 
-// runBackup takes the backup through the node's own script, as ncn.Backup does.
-func runBackup(o request) (a result, err error) {
+// measureBackup takes the backup through the node's own script, as ncn.Backup does.
+func measureBackup(o request) (a result, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	runner := sshrun.New(sshrun.Config{KeyFile: o.Dir + "/id", KnownHosts: o.Dir + "/known_hosts", Ciphers: []string{o.Cipher}})
@@ -85,7 +85,7 @@ func runBackup(o request) (a result, err error) {
 		Endpoint: o.Endpoint, Bucket: o.Bucket, PathStyle: true, PlainHTTP: true, Credentials: o,
 	})
 	idle := cores.BusySeconds()
-	put, err := timePut(ctx, store, "/"+o.Path)
+	put, err := measureDirectUpload(ctx, store, "/"+o.Path)
 	if err != nil {
 		return a, err
 	}
@@ -113,8 +113,8 @@ func runBackup(o request) (a result, err error) {
 	return a, errors.Join(err, backup.Remove(ctx, store, prefix))
 }
 
-// timePut stores the files of a directory as one object, and returns how long that takes.
-func timePut(ctx context.Context, store backup.Store, dir string) (seconds float64, err error) {
+// measureDirectUpload stores the files of a directory as one object, and returns how long that takes.
+func measureDirectUpload(ctx context.Context, store backup.Store, dir string) (seconds float64, err error) {
 	names, err := filepath.Glob(dir + "/*")
 	if err != nil {
 		return 0, err

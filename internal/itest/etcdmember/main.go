@@ -20,9 +20,9 @@ func main() {
 	var err error
 	switch {
 	case len(os.Args) > 2 && os.Args[1] == "write":
-		err = writeKeys(os.Args[2:])
+		err = writeKeysForever(os.Args[2:])
 	case len(os.Args) > 2 && os.Args[1] == "read":
-		err = readKeys(os.Args[2:])
+		err = printWrittenKeys(os.Args[2:])
 	default:
 		etcdmain.Main(os.Args)
 	}
@@ -31,7 +31,7 @@ func main() {
 	}
 }
 
-func writeKeys(endpoints []string) error {
+func writeKeysForever(endpoints []string) error {
 	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop(), DialKeepAliveTime: time.Second, DialKeepAliveTimeout: time.Second})
 	if err != nil {
 		return err
@@ -48,7 +48,7 @@ func writeKeys(endpoints []string) error {
 	}
 }
 
-func readKeys(endpoints []string) error {
+func printWrittenKeys(endpoints []string) error {
 	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
 	if err != nil {
 		return err

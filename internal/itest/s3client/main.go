@@ -31,12 +31,12 @@ func (o request) Credential(context.Context, string) (lifecycle.Credential, erro
 }
 
 func main() {
-	if err := run(); err != nil {
+	if err := uploadRandomObject(); err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run() error {
+func uploadRandomObject() error {
 	var o request
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
 		return err

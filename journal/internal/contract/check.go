@@ -22,16 +22,16 @@ func checkTargetName(target string) error {
 		"characters, and not only dots", target)
 }
 
-// TargetHost returns the Host of an error about target, or "" for a target that would garble the message.
-func TargetHost(target string) string {
+// TargetNameIfValid returns the Host of an error about target, or "" for a target that would garble the message.
+func TargetNameIfValid(target string) string {
 	if checkTargetName(target) != nil {
 		return ""
 	}
 	return target
 }
 
-// CheckAcquire checks the arguments of Acquire.
-func CheckAcquire(ctx context.Context, target, run, owner string) error {
+// ValidateAcquireArgs checks the arguments of Acquire.
+func ValidateAcquireArgs(ctx context.Context, target, run, owner string) error {
 	if err := checkTargetName(target); err != nil {
 		return err
 	}
@@ -44,8 +44,8 @@ func CheckAcquire(ctx context.Context, target, run, owner string) error {
 	return ctx.Err()
 }
 
-// CheckQuery checks the arguments of Find.
-func CheckQuery(ctx context.Context, q lifecycle.Query) error {
+// ValidateQuery checks the arguments of Find.
+func ValidateQuery(ctx context.Context, q lifecycle.Query) error {
 	if q.Limit < 0 {
 		return lifecycle.Invalid.Errorf("the limit %d is negative: use 0 for no limit", q.Limit)
 	}
@@ -55,8 +55,8 @@ func CheckQuery(ctx context.Context, q lifecycle.Query) error {
 	return ctx.Err()
 }
 
-// CheckWait checks the arguments of Wait.
-func CheckWait(ctx context.Context, run string) error {
+// ValidateWaitArgs checks the arguments of Wait.
+func ValidateWaitArgs(ctx context.Context, run string) error {
 	if run == "" {
 		return ctx.Err()
 	}

@@ -6,14 +6,14 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// DrivenError refuses a resource that owner drives for run.
-func DrivenError(resource, run, owner string) error {
+// LockedByOwnerError refuses a resource that owner drives for run.
+func LockedByOwnerError(resource, run, owner string) error {
 	held := &lifecycle.LockedError{Resource: resource, Run: run, Owner: owner}
 	return lifecycle.Conflict.Errorf("%w: wait for that process to end, or cancel its run", held)
 }
 
-// UnfinishedError refuses a target that has another, unfinished run, last driven by owner.
-func UnfinishedError(target, run, owner string) error {
+// UnfinishedRunError refuses a target that has another, unfinished run, last driven by owner.
+func UnfinishedRunError(target, run, owner string) error {
 	held := &lifecycle.LockedError{Resource: target, Run: run, Owner: cmp.Or(owner, "an unknown driver")}
 	return lifecycle.Conflict.Errorf("%w, which is unfinished: resume or cancel that run first", held)
 }
@@ -24,13 +24,13 @@ func LeaseLostError(lease lifecycle.Lease) error {
 		"issued it; nothing was written: stop, and resume the run to drive it again", lease.Run, lease.Epoch)
 }
 
-// OtherTargetError refuses a second target for a run.
-func OtherTargetError(run, has, asked string) error {
+// TargetMismatchError refuses a second target for a run.
+func TargetMismatchError(run, has, asked string) error {
 	return lifecycle.Invalid.Errorf("run %s belongs to target %s, not %s: use a new name for this run", run, has, asked)
 }
 
-// NoRunError is the error for a run without records.
-func NoRunError(run string) error {
+// RunNotFoundError is the error for a run without records.
+func RunNotFoundError(run string) error {
 	return lifecycle.NotFound.Errorf("there is no run %s: list the runs to see their names", run)
 }
 

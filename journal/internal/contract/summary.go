@@ -26,8 +26,8 @@ func compareNewestFirst(a, b lifecycle.RunSummary) int {
 	return cmp.Or(b.Began.Compare(a.Began), strings.Compare(b.Run, a.Run))
 }
 
-// SelectPage sorts the summaries that match q, and applies After and Limit. after is the summary of q.After, which may no longer match.
-func SelectPage(heads []lifecycle.RunSummary, q lifecycle.Query, after lifecycle.RunSummary) []lifecycle.RunSummary {
+// SortAndPaginate sorts the summaries that match q, and applies After and Limit. after is the summary of q.After, which may no longer match.
+func SortAndPaginate(heads []lifecycle.RunSummary, q lifecycle.Query, after lifecycle.RunSummary) []lifecycle.RunSummary {
 	isCursor := func(h lifecycle.RunSummary) bool { return h.Run == q.After }
 	if q.After != "" && !slices.ContainsFunc(heads, isCursor) {
 		heads = append(heads, after)

@@ -56,21 +56,21 @@ func (b BMC) IsOff(ctx context.Context) (bool, error) {
 	return b.HasPowerState(ctx, power.Off)
 }
 
-// CheckPermitted refuses a BMC that is locked.
-func (b BMC) CheckPermitted(ctx context.Context) error {
-	return power.CheckPermitted(ctx, b.Power, b.Address())
+// CheckNotLocked refuses a BMC that is locked.
+func (b BMC) CheckNotLocked(ctx context.Context) error {
+	return power.CheckWritePermitted(ctx, b.Power, b.Address())
 }
 
 func (b BMC) turnOn(ctx context.Context) error {
 	return power.TurnOn(ctx, b.Power, b.Address(), b.powerOptions(ctx)...)
 }
 
-func (b BMC) bootOnceFrom(ctx context.Context, device power.Device) error {
+func (b BMC) setOneTimeBootDevice(ctx context.Context, device power.Device) error {
 	return power.SetBoot(ctx, b.Power, b.Address(), power.Boot{Device: device, EFI: true}, b.powerOptions(ctx)...)
 }
 
-// CheckStep sets a boot override as a test, and undoes it. Pass the checks of the following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or "bmc-recheck".
-func (b BMC) CheckStep(id string, before step.Check) lifecycle.Step {
+// TestBootOverrideStep sets a boot override as a test, and undoes it. Pass the checks of the following step as before, so that a refused plan writes nothing to the BMC. id is "bmc-check" or "bmc-recheck".
+func (b BMC) TestBootOverrideStep(id string, before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary:      "check that the BMC of " + b.Machine.Node.Name + " accepts a network boot, and undo that",
@@ -82,8 +82,8 @@ func (b BMC) CheckStep(id string, before step.Check) lifecycle.Step {
 	}
 }
 
-// CleanupStep clears the boot override of an interrupted CheckStep.
-func (b BMC) CleanupStep() lifecycle.Step {
+// ClearBootOverrideStep clears the boot override of an interrupted TestBootOverrideStep.
+func (b BMC) ClearBootOverrideStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "bmc-cleanup", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "if the check of the BMC was interrupted, clear its boot override",
@@ -101,18 +101,18 @@ func (b BMC) CleanupStep() lifecycle.Step {
 	}
 }
 
-// NetworkBootStep sets the node to boot from the network once.
-func (b BMC) NetworkBootStep(before step.Check) lifecycle.Step {
+// SetNetworkBootOnceStep sets the node to boot from the network once.
+func (b BMC) SetNetworkBootOnceStep(before step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "boot-device", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "boot " + b.Machine.Node.Name + " from the network, once",
 		Help:    "Check that the BMC answers, and that its account may control the machine.",
 		Done: func(ctx context.Context) (bool, error) {
-			got, err := b.Power.Boot(ctx, b.Address())
+			got, err := b.Power.BootOverride(ctx, b.Address())
 			return err == nil && got.Matches(power.Boot{Device: power.PXE, EFI: true}), err
 		},
 		Precondition: before,
-		Do:           func(ctx context.Context) error { return b.bootOnceFrom(ctx, power.PXE) },
+		Do:           func(ctx context.Context) error { return b.setOneTimeBootDevice(ctx, power.PXE) },
 	}
 }
 
@@ -125,8 +125,8 @@ func (b BMC) CheckOff(ctx context.Context) error {
 	return err
 }
 
-// Identify checks the BMC of a node that does not answer (I2), and reports whether the machine's board still has the DMI UUID known. An unknown board is accepted as a replacement if the machine is off, or if all other nodes answer with other UUIDs.
-func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known string) (isSameBoard bool, err error) {
+// VerifyBelongsToNode checks the BMC of a node that does not answer (I2), and reports whether the machine's board still has the DMI UUID known. An unknown board is accepted as a replacement if the machine is off, or if all other nodes answer with other UUIDs.
+func (b BMC) VerifyBelongsToNode(ctx context.Context, inventory lifecycle.Inventory, known string) (isSameBoard bool, err error) {
 	node, refuse := b.Machine.Node, lifecycle.Precondition.Errorf
 	all, err := inventory.Nodes(ctx)
 	if err != nil {
@@ -161,14 +161,14 @@ func (b BMC) Identify(ctx context.Context, inventory lifecycle.Inventory, known 
 	return false, nil
 }
 
-// IdentifyStep checks that the node still does not answer, and calls Identify again.
-func (b BMC) IdentifyStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
+// IdentifyUnreachableNodeStep checks that the node still does not answer, and calls Identify again.
+func (b BMC) IdentifyUnreachableNodeStep(inventory lifecycle.Inventory, known string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,
 		Summary: "check that " + b.Machine.Node.Name + " does not answer, and that its BMC belongs to no other node",
 		Help:    "Check the BMC's address in the inventory.",
-		Do: step.All(b.Machine.CheckUnreachable, func(ctx context.Context) error {
-			_, err := b.Identify(ctx, inventory, known)
+		Do: step.ChainChecks(b.Machine.CheckUnreachable, func(ctx context.Context) error {
+			_, err := b.VerifyBelongsToNode(ctx, inventory, known)
 			return err
 		}),
 	}

@@ -35,25 +35,25 @@ func (r ReturnGate) CanReinstall(ctx context.Context) error {
 	if step.Succeeded(ctx, "wipe") {
 		return nil
 	}
-	if err := r.BMC.CheckPermitted(ctx); err != nil {
+	if err := r.BMC.CheckNotLocked(ctx); err != nil {
 		return err
 	}
-	next, err := r.readNextBoot(ctx)
+	next, err := r.readNextNetworkBoot(ctx)
 	if err == nil && r.Params.Image != nil {
 		err = bss.SetImage(&next.Entry, next.Node.Role, *r.Params.Image)
 	}
 	if err != nil {
 		return err
 	}
-	return r.canInstall(ctx, next)
+	return r.checkBMCAndNetworkBoot(ctx, next)
 }
 
-func (r ReturnGate) canInstall(ctx context.Context, next gate.NetworkBoot) error {
+func (r ReturnGate) checkBMCAndNetworkBoot(ctx context.Context, next gate.NetworkBoot) error {
 	isRunning := r.Params.Machine.BootID != "" && !step.WasAttempted(ctx, "power-off")
-	if err := gate.CheckBMC(ctx, r.BMC.Power, r.BMC.Address(), isRunning); err != nil {
+	if err := gate.CheckBMCUsable(ctx, r.BMC.Power, r.BMC.Address(), isRunning); err != nil {
 		return err
 	}
-	return gate.CanReturn(ctx, next)
+	return gate.CheckCanNetworkBoot(ctx, next)
 }
 
 // CanBoot refuses to restart a node that could not boot: at a site with BSS, a node tries the network
@@ -63,17 +63,17 @@ func (r ReturnGate) CanBoot(ctx context.Context) error {
 	if r.Params.BSS == nil || step.Succeeded(ctx, "wipe") {
 		return nil
 	}
-	next, err := r.readNextBoot(ctx)
+	next, err := r.readNextNetworkBoot(ctx)
 	if err != nil {
 		return err
 	}
 	id, unreachable := r.Params.Machine.Inspect(ctx)
 	next.Down = unreachable != nil
 	switch {
-	case r.AllowErase && bss.IsArmed(next.Entry) && id.Wiped == "":
-		return r.canInstall(ctx, next)
+	case r.AllowErase && bss.IsDiskWipeArmed(next.Entry) && id.Wiped == "":
+		return r.checkBMCAndNetworkBoot(ctx, next)
 	case !next.Down && id.Wiped == "":
-		return gate.CanReturn(ctx, next)
+		return gate.CheckCanNetworkBoot(ctx, next)
 	}
 	if err := next.CheckImage(ctx); errors.Is(err, lifecycle.Precondition) {
 		return err
@@ -81,16 +81,16 @@ func (r ReturnGate) CanBoot(ctx context.Context) error {
 	return nil
 }
 
-func (r ReturnGate) readNextBoot(ctx context.Context) (b gate.NetworkBoot, err error) {
+func (r ReturnGate) readNextNetworkBoot(ctx context.Context) (b gate.NetworkBoot, err error) {
 	m := r.Params.Machine
 	b = gate.NetworkBoot{
 		Node: m.Node, BSS: r.Params.BSS, Installs: r.Installs, Down: r.Unreachable, ImageName: r.imageName,
 		Head: func(ctx context.Context, from lifecycle.Node, urls []string) ([]string, error) {
-			out, err := m.Exec.Run(ctx, from, machine.Command("ncn.http-status", machine.PrefixWithCount(urls)...))
+			out, err := m.Exec.Run(ctx, from, machine.ScriptCommand("ncn.http-status", machine.PrefixWithCount(urls)...))
 			return strings.Fields(string(out.Stdout)), err
 		},
 		HasBootSource: func(ctx context.Context, node lifecycle.Node, what string) (bool, error) {
-			return m.Peer(node).HasResource(ctx, what)
+			return m.Peer(node).HasFileOrService(ctx, what)
 		},
 		RunningImage: func(ctx context.Context, node lifecycle.Node) (string, error) {
 			return RunningImage(ctx, m.Peer(node))
@@ -119,5 +119,5 @@ func (r ReturnGate) imageName(ctx context.Context, id string) (string, error) {
 // RunningImage returns the image that a machine runs, from its kernel command line.
 func RunningImage(ctx context.Context, m machine.Machine) (string, error) {
 	id, err := m.Inspect(ctx)
-	return ImageOf(id.CmdLine), err
+	return ImageFromCmdline(id.CmdLine), err
 }

@@ -44,14 +44,14 @@ func CheckHostKeySource(ctx context.Context, source string, api bss.API, m machi
 	if source != HostKeyAnnounced {
 		return nil
 	}
-	keys, err := announcedKeys(ctx, api, m.Node)
+	keys, err := announcedHostKeys(ctx, api, m.Node)
 	if err != nil {
 		return err
 	}
 	if len(keys) > 0 && id.Boot != "" {
-		cmd := machine.Command("ncn.inspect")
+		cmd := machine.ScriptCommand("ncn.inspect")
 		cmd.HostKeys = keys
-		_, err = m.InspectWith(ctx, cmd)
+		_, err = m.ReadIdentityWithCommand(ctx, cmd)
 	}
 	if len(keys) == 0 || errors.Is(err, lifecycle.Denied) {
 		return refuse("the node has not announced its current host key to BSS", "have the first boot post the key to /phone-home")
@@ -59,7 +59,7 @@ func CheckHostKeySource(ctx context.Context, source string, api bss.API, m machi
 	return err
 }
 
-func announcedKeys(ctx context.Context, api bss.API, node lifecycle.Node) (keys []string, err error) {
+func announcedHostKeys(ctx context.Context, api bss.API, node lifecycle.Node) (keys []string, err error) {
 	e, err := api.Get(ctx, node.XName)
 	for _, k := range []string{e.CloudInit.PhoneHome.ED25519, e.CloudInit.PhoneHome.ECDSA, e.CloudInit.PhoneHome.RSA} {
 		if k = strings.TrimSpace(k); k != "" {
@@ -69,19 +69,19 @@ func announcedKeys(ctx context.Context, api bss.API, node lifecycle.Node) (keys 
 	return keys, err
 }
 
-// commandForNewKey returns the command that inspects a machine with an unknown host key, or the reason why no such key is acceptable yet. Call it only after the run's power-on.
-func (r *Restart) commandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
+// inspectCommandForNewKey returns the command that inspects a machine with an unknown host key, or the reason why no such key is acceptable yet. Call it only after the run's power-on.
+func (r *Restart) inspectCommandForNewKey(ctx context.Context) (cmd lifecycle.Command, why string, err error) {
 	if !step.Succeeded(ctx, "boot-script") {
 		if fetched, err := r.hasFetchedBootScript(ctx); err != nil || !fetched {
 			return cmd, "a new host key, but the node has not fetched its boot script", err
 		}
 	}
-	cmd = machine.Command("ncn.inspect")
+	cmd = machine.ScriptCommand("ncn.inspect")
 	switch r.HostKey.Source {
 	case HostKeyFirstBoot:
 		cmd.AcceptUnknownHost = true
 	case HostKeyAnnounced:
-		if cmd.HostKeys, err = announcedKeys(ctx, r.BSS, r.Machine.Node); len(cmd.HostKeys) == 0 {
+		if cmd.HostKeys, err = announcedHostKeys(ctx, r.BSS, r.Machine.Node); len(cmd.HostKeys) == 0 {
 			why = "no announced host key yet"
 		}
 	default:
@@ -90,15 +90,15 @@ func (r *Restart) commandForNewKey(ctx context.Context) (cmd lifecycle.Command, 
 	return cmd, why, err
 }
 
-// checkMachine refuses a machine other than the planned one.
-func (r *Restart) checkMachine(id machine.Identity) error {
-	if err := r.Machine.CheckMatches(id); err != nil || !id.NewKey {
+// checkMachineIdentity refuses a machine other than the planned one.
+func (r *Restart) checkMachineIdentity(id machine.Identity) error {
+	if err := r.Machine.CheckXNameAndUUID(id); err != nil || !id.NewKey {
 		return err
 	}
 	if want := r.expectedUUID(); want != "" && id.UUID != want {
 		return lifecycle.Precondition.Errorf(
 			"the machine with the new host key %s has the DMI UUID %q, and the node had %s; if the board was replaced, %s",
-			Fingerprint(id.HostKey), id.UUID, want, verifyKeyAdvice)
+			SSHKeyFingerprint(id.HostKey), id.UUID, want, verifyKeyAdvice)
 	}
 	return nil
 }
@@ -107,7 +107,7 @@ func (r *Restart) expectedUUID() string { return cmp.Or(r.seen.uuid, r.HostKey.U
 
 // storeHostKey stores the key of the connection that reported id, and records both fingerprints.
 func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
-	remark := fmt.Sprintf("host key %s, was %s", cmp.Or(Fingerprint(id.HostKey), "unknown"), cmp.Or(r.HostKey.Old, "unknown"))
+	remark := fmt.Sprintf("host key %s, was %s", cmp.Or(SSHKeyFingerprint(id.HostKey), "unknown"), cmp.Or(r.HostKey.Old, "unknown"))
 	if r.expectedUUID() == "" {
 		remark += "; the DMI UUID was not compared, because the board is new, or no backup names it"
 	}
@@ -128,8 +128,8 @@ func (r *Restart) storeHostKey(ctx context.Context, id machine.Identity) error {
 	return nil
 }
 
-// Fingerprint returns what ssh-keygen -l prints for a key in authorized_keys form, or "" for no key.
-func Fingerprint(key string) string {
+// SSHKeyFingerprint returns what ssh-keygen -l prints for a key in authorized_keys form, or "" for no key.
+func SSHKeyFingerprint(key string) string {
 	fields := strings.Fields(key)
 	if len(fields) < 2 {
 		return ""

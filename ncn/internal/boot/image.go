@@ -22,14 +22,14 @@ const (
 	liveDir      = "rd.live.dir"
 )
 
-// ImageOf returns the image on a kernel command line.
-func ImageOf(params string) string {
+// ImageFromCmdline returns the image on a kernel command line.
+func ImageFromCmdline(params string) string {
 	server, _ := bss.ParseParams(params).Get("metal.server")
-	return ImagePath(server)
+	return ImagePathFromURL(server)
 }
 
-// ImagePath returns a metal.server without scheme, host and signature.
-func ImagePath(server string) string {
+// ImagePathFromURL returns a metal.server without scheme, host and signature.
+func ImagePathFromURL(server string) string {
 	_, rest, found := strings.Cut(server, "://")
 	if !found {
 		return server
@@ -48,11 +48,11 @@ func ResetsOverlay(params string) bool {
 	return set && value != "0" && value != "no" && value != "off"
 }
 
-// LiveDirOf returns the directory of the image and its overlay, with the default of dracut.
-func LiveDirOf(params string) string {
+// LiveDirFromCmdline returns the directory of the image and its overlay, with the default of dracut.
+func LiveDirFromCmdline(params string) string {
 	dir, _ := bss.ParseParams(params).Get(liveDir)
 	return cmp.Or(dir, "LiveOS")
 }
 
-// HasOverlayReset reports whether rd.live.overlay.reset is present, with any value.
-func HasOverlayReset(params string) bool { return bss.ParseParams(params).Has(resetOverlay) }
+// HasOverlayResetParam reports whether rd.live.overlay.reset is present, with any value.
+func HasOverlayResetParam(params string) bool { return bss.ParseParams(params).Has(resetOverlay) }

@@ -15,10 +15,10 @@ import (
 
 // Params are a node's boot parameters in BSS.
 type Params struct {
-	BSS     bss.API // nil at a site without BSS, where only CheckKeepsSystem works
+	BSS     bss.API // nil at a site without BSS, where only CheckBootKeepsSystem works
 	Machine machine.Machine
 	Running System // at planning
-	// Image and GlobalData are the values that SetStep writes. Both may be nil.
+	// Image and GlobalData are the values that SetImageAndGlobalsStep writes. Both may be nil.
 	Image      *bss.Image
 	GlobalData map[string]any
 	// MayArm tells a dry run that the plan may arm the node before it disarms the node.
@@ -32,8 +32,8 @@ type System struct {
 	RunningImage string // metal.server
 }
 
-// SetStep sets the image and the global data, if any.
-func (p Params) SetStep() lifecycle.Step {
+// SetImageAndGlobalsStep sets the image and the global data, if any.
+func (p Params) SetImageAndGlobalsStep() lifecycle.Step {
 	node := p.Machine.Node
 	summary := "keep the image"
 	if p.Image != nil {
@@ -67,18 +67,18 @@ func (p Params) SetStep() lifecycle.Step {
 					return err
 				}
 			}
-			return p.setGlobal(ctx)
+			return p.writeGlobalMetadata(ctx)
 		},
 	}
 }
 
-func (p Params) setGlobal(ctx context.Context) error {
+func (p Params) writeGlobalMetadata(ctx context.Context) error {
 	if len(p.GlobalData) == 0 {
 		return nil
 	}
 	return bss.Update(ctx, p.BSS, bss.Global, func(e *bss.Entry) error {
 		for _, key := range slices.Sorted(maps.Keys(p.GlobalData)) {
-			if err := bss.SetMeta(e, key, p.GlobalData[key]); err != nil {
+			if err := bss.SetMetaData(e, key, p.GlobalData[key]); err != nil {
 				return err
 			}
 		}
@@ -86,8 +86,8 @@ func (p Params) setGlobal(ctx context.Context) error {
 	})
 }
 
-// ArmStep sets metal.no-wipe=0 (I7).
-func (p Params) ArmStep() lifecycle.Step {
+// ArmDiskWipeStep sets metal.no-wipe=0 (I7).
+func (p Params) ArmDiskWipeStep() lifecycle.Step {
 	node := p.Machine.Node
 	return lifecycle.Step{
 		ID: "arm", Effect: lifecycle.Idempotent,
@@ -98,17 +98,17 @@ func (p Params) ArmStep() lifecycle.Step {
 			if err != nil {
 				return false, err
 			}
-			values := bss.ParseParams(e.Params).All("metal.no-wipe")
+			values := bss.ParseParams(e.Params).Values("metal.no-wipe")
 			return len(values) == 1 && values[0] == "0", nil
 		},
 		Do: func(ctx context.Context) error {
-			return bss.Arm(ctx, p.BSS, node.XName)
+			return bss.ArmDiskWipe(ctx, p.BSS, node.XName)
 		},
 	}
 }
 
-// DisarmStep sets metal.no-wipe=1.
-func (p Params) DisarmStep(id string) lifecycle.Step {
+// DisarmDiskWipeStep sets metal.no-wipe=1.
+func (p Params) DisarmDiskWipeStep(id string) lifecycle.Step {
 	node := p.Machine.Node
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent,
@@ -117,20 +117,20 @@ func (p Params) DisarmStep(id string) lifecycle.Step {
 		Done: func(ctx context.Context) (bool, error) {
 			e, err := p.BSS.Get(ctx, node.XName)
 			armsFirst := lifecycle.InDryRun(ctx) && p.MayArm
-			return err == nil && !bss.IsArmed(e) && !armsFirst, err
+			return err == nil && !bss.IsDiskWipeArmed(e) && !armsFirst, err
 		},
 		Do: func(ctx context.Context) error {
-			return bss.Disarm(ctx, p.BSS, node.XName)
+			return bss.DisarmDiskWipe(ctx, p.BSS, node.XName)
 		},
 	}
 }
 
-// CheckArmed refuses a node that was disarmed since its wipe, and would boot without its erased disks.
-func (p Params) CheckArmed(ctx context.Context) error {
+// CheckDiskWipeArmed refuses a node that was disarmed since its wipe, and would boot without its erased disks.
+func (p Params) CheckDiskWipeArmed(ctx context.Context) error {
 	for try := 1; ; try++ { // BSS may return a stale entry
 		e, err := p.BSS.Get(ctx, p.Machine.Node.XName)
 		switch {
-		case err != nil || bss.IsArmed(e):
+		case err != nil || bss.IsDiskWipeArmed(e):
 			return err
 		case try == 6:
 			return lifecycle.Precondition.Errorf(
@@ -142,9 +142,9 @@ func (p Params) CheckArmed(ctx context.Context) error {
 	}
 }
 
-// CheckKeepsSystem refuses a node whose next boot from the network would erase its disks or files,
+// CheckBootKeepsSystem refuses a node whose next boot from the network would erase its disks or files,
 // or start its system with the kernel of another image.
-func (p Params) CheckKeepsSystem(ctx context.Context) error {
+func (p Params) CheckBootKeepsSystem(ctx context.Context) error {
 	node := p.Machine.Node
 	refuse := lifecycle.Precondition.Errorf
 	if p.BSS == nil {
@@ -157,15 +157,15 @@ func (p Params) CheckKeepsSystem(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case bss.IsArmed(e):
+	case bss.IsDiskWipeArmed(e):
 		return refuse("the node is armed (metal.no-wipe is not 1), and would erase its disks at its next boot; disarm it (operation disarm)")
 	case ResetsOverlay(e.Params):
 		return refuse("its next boot would empty its file systems, because %s is set; remove the parameter (operation post-rebuild does)", resetOverlay)
-	case p.Machine.BootID != "" && LiveDirOf(e.Params) != p.Running.LiveDir:
+	case p.Machine.BootID != "" && LiveDirFromCmdline(e.Params) != p.Running.LiveDir:
 		return refuse("its next boot would start a new system without its files, because %s has changed in BSS; "+
 			"set it back to %q, or rebuild the node", liveDir, p.Running.LiveDir)
 	}
-	runs, boots := p.Running.RunningImage, ImageOf(e.Params)
+	runs, boots := p.Running.RunningImage, ImageFromCmdline(e.Params)
 	// Until its first reboot, a node names the installer as its source (docs-csm, ncn_kernel.md).
 	if fromInstaller := strings.Trim(runs, "/") == node.Name; runs != boots && runs != "" && boots != "" && !fromInstaller {
 		return refuse("the node has the system of %s, and this boot would start it with the kernel of %s; "+
@@ -174,9 +174,9 @@ func (p Params) CheckKeepsSystem(ctx context.Context) error {
 	return nil
 }
 
-// ResetOverlayStep makes the next boot of a storage node install an image in boot-images, in the
+// SetOverlayResetStep makes the next boot of a storage node install an image in boot-images, in the
 // directory dir.
-func (p Params) ResetOverlayStep(dir string, before ...step.Check) lifecycle.Step {
+func (p Params) SetOverlayResetStep(dir string, before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "overlay-reset", Effect: lifecycle.Idempotent, Temporary: true,
 		Summary: "reset the overlay, so that the next boot of " + p.Machine.Node.Name + " reinstalls the system",
@@ -184,7 +184,7 @@ func (p Params) ResetOverlayStep(dir string, before ...step.Check) lifecycle.Ste
 		Done: func(ctx context.Context) (bool, error) {
 			return step.Succeeded(ctx, "power-on"), nil // a retry does not boot again
 		},
-		Precondition: step.All(before...),
+		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
 			return bss.Update(ctx, p.BSS, p.Machine.Node.XName, func(e *bss.Entry) error {
 				params := bss.ParseParams(e.Params)
@@ -196,16 +196,16 @@ func (p Params) ResetOverlayStep(dir string, before ...step.Check) lifecycle.Ste
 	}
 }
 
-// KeepOverlayStep undoes ResetOverlayStep. While the parameter is set, every boot empties the node's
+// ClearOverlayResetStep undoes SetOverlayResetStep. While the parameter is set, every boot empties the node's
 // file systems.
-func (p Params) KeepOverlayStep(id string) lifecycle.Step {
+func (p Params) ClearOverlayResetStep(id string) lifecycle.Step {
 	node := p.Machine.Node
 	return lifecycle.Step{
 		ID: id, Effect: lifecycle.Idempotent, Summary: "remove the overlay reset, so that " + node.Name + " keeps its system at its next boots",
 		Help: "Run the operation post-rebuild before anybody boots the node.",
 		Done: func(ctx context.Context) (bool, error) {
 			e, err := p.BSS.Get(ctx, node.XName)
-			return err == nil && !HasOverlayReset(e.Params), err
+			return err == nil && !HasOverlayResetParam(e.Params), err
 		},
 		Do: func(ctx context.Context) error {
 			return bss.Update(ctx, p.BSS, node.XName, func(e *bss.Entry) error {

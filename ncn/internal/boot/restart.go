@@ -53,7 +53,7 @@ func (r *Restart) ShutdownStep(before ...step.Check) lifecycle.Step {
 	s.Summary = "shut " + r.Machine.Node.Name + " down, and check that it is off; cut its power after 5 minutes"
 	s.Do = func(ctx context.Context) error {
 		timeout := shutdownTimeout + 3*machine.ProbeTimeout // for the check, and for the cut
-		return r.turnOff(ctx, power.WithSoftFirst(shutdownTimeout), power.WithForceCheck(r.checkMayCutPower), power.WithTimeout(timeout))
+		return r.turnOff(ctx, power.WithSoftShutdownFirst(shutdownTimeout), power.WithCheckBeforeForceOff(r.checkMayCutPower), power.WithTimeout(timeout))
 	}
 	return s
 }
@@ -76,7 +76,7 @@ func (r *Restart) CutPowerStep(before ...step.Check) lifecycle.Step {
 		Summary:      "turn " + r.Machine.Node.Name + " off, and check that it is off",
 		Help:         "Check the node's power state and console, and the address of its BMC.",
 		Done:         r.BMC.IsOff,
-		Precondition: step.All(before...),
+		Precondition: step.ChainChecks(before...),
 		Do:           func(ctx context.Context) error { return r.turnOff(ctx) },
 	}
 }
@@ -113,8 +113,8 @@ func (r *Restart) isReachable(ctx context.Context) bool {
 	return err == nil && id.UUID == uuid
 }
 
-// CheckImageGeneration refuses an image of an unknown generation, because the generation decides how a storage node is reinstalled.
-func (r *Restart) CheckImageGeneration(context.Context) error {
+// CheckKnownImageGeneration refuses an image of an unknown generation, because the generation decides how a storage node is reinstalled.
+func (r *Restart) CheckKnownImageGeneration(context.Context) error {
 	if strings.HasPrefix(r.Image, OldImages) || strings.HasPrefix(r.Image, NewImages) {
 		return nil
 	}
@@ -134,32 +134,32 @@ func (r *Restart) PowerOnStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// NetworkPowerOnStep is PowerOnStep for a boot from the network, which BootScriptStep verifies.
-func (r *Restart) NetworkPowerOnStep(before step.Check) lifecycle.Step {
+// PowerOnForNetbootStep is PowerOnStep for a boot from the network, which WaitBootScriptFetchStep verifies.
+func (r *Restart) PowerOnForNetbootStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
-	s.Do = r.turnOnFromNetwork
+	s.Do = r.recordLastFetchAndTurnOn
 	return s
 }
 
-// PowerOnAfterShutdownStep is NetworkPowerOnStep, and sets the boot override again first: a BMC may
+// SetPXEAndPowerOnStep is PowerOnForNetbootStep, and sets the boot override again first: a BMC may
 // drop the override during a long shutdown.
-func (r *Restart) PowerOnAfterShutdownStep(before step.Check) lifecycle.Step {
+func (r *Restart) SetPXEAndPowerOnStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
 	s.Do = func(ctx context.Context) error {
-		if err := r.BMC.bootOnceFrom(ctx, power.PXE); err != nil {
+		if err := r.BMC.setOneTimeBootDevice(ctx, power.PXE); err != nil {
 			return err
 		}
-		return r.turnOnFromNetwork(ctx)
+		return r.recordLastFetchAndTurnOn(ctx)
 	}
 	return s
 }
 
-// DiskPowerOnStep is PowerOnStep for a boot from the node's disks.
-func (r *Restart) DiskPowerOnStep(before step.Check) lifecycle.Step {
+// PowerOnFromDiskStep is PowerOnStep for a boot from the node's disks.
+func (r *Restart) PowerOnFromDiskStep(before step.Check) lifecycle.Step {
 	s := r.PowerOnStep(before)
 	s.Summary += "; it boots from its disks, as it did last time"
 	s.Do = func(ctx context.Context) error {
-		if err := r.BMC.bootOnceFrom(ctx, power.Disk); err != nil {
+		if err := r.BMC.setOneTimeBootDevice(ctx, power.Disk); err != nil {
 			return err
 		}
 		return r.BMC.turnOn(ctx)
@@ -167,10 +167,10 @@ func (r *Restart) DiskPowerOnStep(before step.Check) lifecycle.Step {
 	return s
 }
 
-func (r *Restart) turnOnFromNetwork(ctx context.Context) error {
+func (r *Restart) recordLastFetchAndTurnOn(ctx context.Context) error {
 	var last int64
 	err := lifecycle.Wait(ctx, "BSS", r.Machine.PollInterval(), shutdownTimeout, func(ctx context.Context) (_ bool, _ string, err error) {
-		last, err = r.BSS.LastFetch(ctx, r.Machine.Node.XName, bss.BootScript)
+		last, err = r.BSS.LastFetchTime(ctx, r.Machine.Node.XName, bss.BootScript)
 		return err == nil, "", err
 	})
 	if err != nil {
@@ -190,7 +190,7 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 			Precondition: r.Machine.CheckIdentity,
 			Do: func(ctx context.Context) error {
 				id, err := r.Machine.Inspect(ctx)
-				lifecycle.SetStepMessage(ctx, id.Boot) // exactly as recordedBoot reads it
+				lifecycle.SetStepMessage(ctx, id.Boot) // exactly as recordedBootID reads it
 				return err
 			},
 		},
@@ -206,11 +206,11 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 				if err != nil {
 					return false, step.AsTemporary(err)
 				}
-				return id.Boot != recordedBoot(ctx), nil
+				return id.Boot != recordedBootID(ctx), nil
 			},
 			Precondition: before,
 			Do: func(ctx context.Context) error {
-				err := r.Machine.RunScript(ctx, "ncn.reboot", recordedBoot(ctx))
+				err := r.Machine.RunScript(ctx, "ncn.reboot", recordedBootID(ctx))
 				var exit *lifecycle.ExitError
 				if errors.Is(err, lifecycle.Unknown) || errors.As(err, &exit) && exit.Status > 128 {
 					return ctx.Err() // the shutdown ends the session; the step "boot" verifies the effect
@@ -221,11 +221,11 @@ func (r *Restart) RebootCommandSteps(before step.Check) []lifecycle.Step {
 	}
 }
 
-// recordedBoot returns the boot that the step "reboot" ends, or "" in a plan without that step.
-func recordedBoot(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
+// recordedBootID returns the boot that the step "reboot" ends, or "" in a plan without that step.
+func recordedBootID(ctx context.Context) string { return lifecycle.LastRecord(ctx, "boot-id").Message }
 
-// FinalPowerOnStep turns on a node that a canceled or failed reboot would leave off. BSS may depend on the node itself: if keepsSystem gets no answer, the node boots from its disks.
-func (r *Restart) FinalPowerOnStep(keepsSystem step.Check) lifecycle.Step {
+// PowerOnIfLeftOffStep turns on a node that a canceled or failed reboot would leave off. BSS may depend on the node itself: if keepsSystem gets no answer, the node boots from its disks.
+func (r *Restart) PowerOnIfLeftOffStep(keepsSystem step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "final-power-on", Effect: lifecycle.Idempotent, Timeout: step.PowerTimeout,
 		Summary: "turn " + r.Machine.Node.Name + " on, if this run has left it off",
@@ -234,12 +234,12 @@ func (r *Restart) FinalPowerOnStep(keepsSystem step.Check) lifecycle.Step {
 			if !step.WasAttempted(ctx, "power-off") || step.Succeeded(ctx, "power-on") {
 				return true, nil
 			}
-			return r.staysOn(ctx)
+			return r.isOnAfterShutdownSettles(ctx)
 		},
 		Do: func(ctx context.Context) error {
 			err := keepsSystem(ctx)
 			if lifecycle.KindOf(err).Temporary() || err == nil && r.FromDisk {
-				err = r.BMC.bootOnceFrom(ctx, power.Disk)
+				err = r.BMC.setOneTimeBootDevice(ctx, power.Disk)
 			}
 			if err != nil {
 				return err
@@ -249,8 +249,8 @@ func (r *Restart) FinalPowerOnStep(keepsSystem step.Check) lifecycle.Step {
 	}
 }
 
-// staysOn reports whether the node is on, and no shutdown of this run is under way.
-func (r *Restart) staysOn(ctx context.Context) (on bool, err error) {
+// isOnAfterShutdownSettles reports whether the node is on, and no shutdown of this run is under way.
+func (r *Restart) isOnAfterShutdownSettles(ctx context.Context) (on bool, err error) {
 	kind := lifecycle.LastRecord(ctx, "power-off").Kind
 	refused := kind == lifecycle.Precondition || kind == lifecycle.Denied
 	began := time.Now()

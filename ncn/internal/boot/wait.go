@@ -13,28 +13,28 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// BootScriptStep waits until the node has fetched its boot script.
-func (r *Restart) BootScriptStep() lifecycle.Step {
+// WaitBootScriptFetchStep waits until the node has fetched its boot script.
+func (r *Restart) WaitBootScriptFetchStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "boot-script", Effect: lifecycle.Idempotent, Timeout: r.Timeout,
 		Summary: "wait until " + r.Machine.Node.Name + " has fetched its boot script, and keep it on",
 		Help:    "Check the network boot on the node's console, and the boot order.",
 		Done:    r.hasFetchedBootScript,
-		Do:      r.waitBootScript,
+		Do:      r.waitBootScriptFetch,
 	}
 }
 
 func (r *Restart) hasFetchedBootScript(ctx context.Context) (bool, error) {
-	last, err := r.BSS.LastFetch(ctx, r.Machine.Node.XName, bss.BootScript)
+	last, err := r.BSS.LastFetchTime(ctx, r.Machine.Node.XName, bss.BootScript)
 	if r.seen.fetched != nil {
 		return last != *r.seen.fetched, err
 	}
 	return last != r.LastFetch, err
 }
 
-// waitBootScript also turns the node on again if it went off, up to twice: a slow BMC may execute a repeated off command after
+// waitBootScriptFetch also turns the node on again if it went off, up to twice: a slow BMC may execute a repeated off command after
 // the on command.
-func (r *Restart) waitBootScript(ctx context.Context) error {
+func (r *Restart) waitBootScriptFetch(ctx context.Context) error {
 	again, began := 0, time.Now()
 	return lifecycle.Wait(ctx, r.Machine.Node.Name+" to fetch its boot script", r.Machine.PollInterval(), r.Timeout, func(ctx context.Context) (bool, string, error) {
 		if fetched, err := r.hasFetchedBootScript(ctx); fetched || err != nil {
@@ -56,14 +56,14 @@ func (r *Restart) waitBootScript(ctx context.Context) error {
 	})
 }
 
-// WaitSteps returns the step "boot", and "host-key" if the boot installs a system.
-func (r *Restart) WaitSteps() []lifecycle.Step {
+// WaitForBootSteps returns the step "boot", and "host-key" if the boot installs a system.
+func (r *Restart) WaitForBootSteps() []lifecycle.Step {
 	node := r.Machine.Node.Name
 	boot := lifecycle.Step{
 		ID: "boot", Effect: lifecycle.Read, Timeout: r.Timeout,
 		Summary: "wait until " + node + " is up on a new boot",
 		Help:    "Check the node's console.",
-		Do:      func(ctx context.Context) error { return r.waitForNewBoot(ctx, r.Timeout, r.checkSystem) },
+		Do:      func(ctx context.Context) error { return r.waitForNewBoot(ctx, r.Timeout, r.checkBootedPlannedSystem) },
 	}
 	if r.HostKey == nil {
 		return []lifecycle.Step{boot}
@@ -77,9 +77,9 @@ func (r *Restart) WaitSteps() []lifecycle.Step {
 	}}
 }
 
-// FinalHostKeySteps returns the step that stores the new host key if the run ends while the node boots.
+// FinalStoreHostKeySteps returns the step that stores the new host key if the run ends while the node boots.
 // Only this run can accept that key.
-func (r *Restart) FinalHostKeySteps() []lifecycle.Step {
+func (r *Restart) FinalStoreHostKeySteps() []lifecycle.Step {
 	if r.HostKey == nil {
 		return nil
 	}
@@ -96,7 +96,7 @@ func (r *Restart) FinalHostKeySteps() []lifecycle.Step {
 			}
 			// The run has waited already, and reports the problem. A repair needs the key, even if
 			// cloud-init never finishes.
-			if id, why, err := r.inspectNewBoot(ctx); err == nil && why == "" && r.checkMachine(id) == nil {
+			if id, why, err := r.inspectNewBoot(ctx); err == nil && why == "" && r.checkMachineIdentity(id) == nil {
 				_ = r.storeHostKey(ctx, id)
 			}
 			return nil
@@ -118,7 +118,7 @@ func (r *Restart) waitForNewBoot(ctx context.Context, timeout time.Duration, use
 		if why != "" {
 			return false, why, step.CheckInterrupted(ctx)
 		}
-		if err := r.checkMachine(id); err != nil {
+		if err := r.checkMachineIdentity(id); err != nil {
 			return false, "", err
 		}
 		return true, "", use(ctx, id)
@@ -127,16 +127,16 @@ func (r *Restart) waitForNewBoot(ctx context.Context, timeout time.Duration, use
 
 // inspectNewBoot reads the identity of a node on a new boot, or says why that is not possible yet.
 func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why string, err error) {
-	id, err = r.Machine.InspectWith(ctx, machine.Command("ncn.inspect"))
+	id, err = r.Machine.ReadIdentityWithCommand(ctx, machine.ScriptCommand("ncn.inspect"))
 	if errors.Is(err, lifecycle.Denied) {
 		if r.HostKey == nil {
 			return id, "", fmt.Errorf("the host key changed, although this boot installs nothing: %w; %s", err, verifyKeyAdvice)
 		}
 		var cmd lifecycle.Command
-		if cmd, why, err = r.commandForNewKey(ctx); err != nil || why != "" {
+		if cmd, why, err = r.inspectCommandForNewKey(ctx); err != nil || why != "" {
 			return id, why, err
 		}
-		id, err = r.Machine.InspectWith(ctx, cmd)
+		id, err = r.Machine.ReadIdentityWithCommand(ctx, cmd)
 		id.NewKey = true
 	}
 	switch {
@@ -148,14 +148,14 @@ func (r *Restart) inspectNewBoot(ctx context.Context) (id machine.Identity, why 
 		return id, "no answer", nil
 	case errors.As(err, new(*lifecycle.ExitError)):
 		return id, "not ready for commands", nil
-	case err == nil && (id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBoot(ctx)):
+	case err == nil && (id.Boot == r.Machine.BootID || id.Boot == r.seen.boot || id.Boot == recordedBootID(ctx)):
 		return id, "still on the old boot", nil
 	}
 	return id, "", err
 }
 
-// checkSystem refuses a system other than the planned one.
-func (r *Restart) checkSystem(_ context.Context, id machine.Identity) error {
+// checkBootedPlannedSystem refuses a system other than the planned one.
+func (r *Restart) checkBootedPlannedSystem(_ context.Context, id machine.Identity) error {
 	if id.Wiped != "" && r.Installs {
 		advice := ", perhaps because it was disarmed: check metal.no-wipe, and rebuild it again"
 		if r.Machine.Node.Role == lifecycle.Storage {
@@ -164,10 +164,10 @@ func (r *Restart) checkSystem(_ context.Context, id machine.Identity) error {
 		return lifecycle.Precondition.Errorf(
 			"the node booted its old system instead of a new installation%s", advice)
 	}
-	if r.MustErase && !bss.IsArmed(bss.Entry{Params: id.CmdLine}) && !ResetsOverlay(id.CmdLine) {
+	if r.MustErase && !bss.IsDiskWipeArmed(bss.Entry{Params: id.CmdLine}) && !ResetsOverlay(id.CmdLine) {
 		return lifecycle.Precondition.Errorf("the node booted with parameters that keep its old system; rebuild it again")
 	}
-	if image := ImageOf(id.CmdLine); r.Image != "" && image != r.Image {
+	if image := ImageFromCmdline(id.CmdLine); r.Image != "" && image != r.Image {
 		return lifecycle.Precondition.Errorf(
 			"the node booted %s, but the plan has %s; check its boot order and boot parameters", image, r.Image)
 	}

@@ -28,9 +28,9 @@ func TestBootWaitNeedsOnlyARunner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runner := &cannedRunner{[]string{"boot old\ncloud-init finished", "", "boot new\ncloud-init running"}}
 		b := &Restart{Machine: machine.Machine{Exec: runner, BootID: "old"}, Timeout: time.Hour}
-		require.Len(t, b.WaitSteps(), 1)
-		require.Empty(t, b.FinalHostKeySteps())
-		require.NoError(t, b.WaitSteps()[0].Do(t.Context()))
+		require.Len(t, b.WaitForBootSteps(), 1)
+		require.Empty(t, b.FinalStoreHostKeySteps())
+		require.NoError(t, b.WaitForBootSteps()[0].Do(t.Context()))
 		require.Empty(t, runner.answers)
 	})
 }
@@ -42,6 +42,6 @@ func TestImagePath(t *testing.T) {
 		"http://127.0.0.1:9000/boot-images/aaaa/rootfs?X-Amz-Date=20": "boot-images/aaaa/rootfs",
 		"": "",
 	} {
-		require.Equal(t, want, ImagePath(server))
+		require.Equal(t, want, ImagePathFromURL(server))
 	}
 }

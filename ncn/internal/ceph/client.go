@@ -22,7 +22,7 @@ type Client struct {
 
 const statusScript = "ncn.ceph-status"
 
-func (c Client) runOnPeer(ctx context.Context, host, script string, args ...string) (string, error) {
+func (c Client) runOnOtherStorageNode(ctx context.Context, host, script string, args ...string) (string, error) {
 	nodes, err := c.Inventory.Nodes(ctx)
 	if err != nil {
 		return "", err
@@ -36,11 +36,11 @@ func (c Client) runOnPeer(ctx context.Context, host, script string, args ...stri
 			return "", err
 		}
 		ask := func(ctx context.Context) (lifecycle.Result, error) {
-			return machine.Machine{Node: n, Exec: c.Exec}.Run(ctx, machine.Command(script, args...))
+			return machine.Machine{Node: n, Exec: c.Exec}.Run(ctx, machine.ScriptCommand(script, args...))
 		}
 		var out lifecycle.Result
 		if script == statusScript || script == "ncn.ceph-images" {
-			out, err = machine.Probe(ctx, ask)
+			out, err = machine.QueryWithTimeout(ctx, ask)
 		} else {
 			out, err = ask(ctx)
 		}
@@ -56,7 +56,7 @@ func (c Client) runOnPeer(ctx context.Context, host, script string, args ...stri
 
 // HostStatus returns the health of the cluster, and the state of a host's daemons.
 func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error) {
-	out, err := c.runOnPeer(ctx, host, statusScript, host)
+	out, err := c.runOnOtherStorageNode(ctx, host, statusScript, host)
 	status := parseHostStatus(out)
 	status.Healthy = status.Healthy || c.AcceptsWarnings && strings.HasPrefix(out, "health HEALTH_WARN")
 	return status, err
@@ -64,32 +64,32 @@ func (c Client) HostStatus(ctx context.Context, host string) (HostStatus, error)
 
 // changeNoOut sets or unsets the flag that keeps Ceph from replacing the host's OSDs.
 func (c Client) changeNoOut(ctx context.Context, host, action string) error {
-	_, err := c.runOnPeer(ctx, host, "ncn.ceph-noout", action, host)
+	_, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-noout", action, host)
 	return err
 }
 
-// changeOSDs marks OSDs of the host "in" or "out", or purges them.
-func (c Client) changeOSDs(ctx context.Context, host, action string, osds []int) error {
+// markOrPurgeOSDs marks OSDs of the host "in" or "out", or purges them.
+func (c Client) markOrPurgeOSDs(ctx context.Context, host, action string, osds []int) error {
 	if len(osds) == 0 {
 		return nil
 	}
-	_, err := c.runOnPeer(ctx, host, "ncn.ceph-osd", append([]string{action}, formatIDs(osds)...)...)
+	_, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-osd", append([]string{action}, formatOSDIDs(osds)...)...)
 	return err
 }
 
-// whyNotEmpty returns "" if OSDs of the host are safe to destroy.
-func (c Client) whyNotEmpty(ctx context.Context, host string, osds []int) (string, error) {
+// whyUnsafeToDestroy returns "" if OSDs of the host are safe to destroy.
+func (c Client) whyUnsafeToDestroy(ctx context.Context, host string, osds []int) (string, error) {
 	if len(osds) == 0 {
 		return "", nil
 	}
-	answer, err := c.runOnPeer(ctx, host, "ncn.ceph-empty", formatIDs(osds)...)
+	answer, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-empty", formatOSDIDs(osds)...)
 	if answer = strings.TrimSpace(answer); answer == "empty" {
 		return "", err
 	}
 	return cmp.Or(answer, "ceph osd safe-to-destroy failed without a message"), err
 }
 
-func formatIDs(osds []int) (args []string) {
+func formatOSDIDs(osds []int) (args []string) {
 	for _, osd := range osds {
 		args = append(args, strconv.Itoa(osd))
 	}

@@ -10,20 +10,20 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/step"
 )
 
-// Destroyer has the steps of a rebuild that destroys the OSDs in Host.Destroyed. The node's armed boot erases them.
-type Destroyer struct {
+// OSDDestroyer has the steps of a rebuild that destroys the OSDs in Host.Destroyed. The node's armed boot erases them.
+type OSDDestroyer struct {
 	Host  Host
 	Wiper disk.Wiper
 	// IsOff proves that the node is off.
 	IsOff func(context.Context) (bool, error)
 }
 
-// CheckUnchanged refuses if the disks have an OSD that the plan does not name.
-func (d Destroyer) CheckUnchanged(ctx context.Context) error {
+// CheckNoUnplannedOSDs refuses if the disks have an OSD that the plan does not name.
+func (d OSDDestroyer) CheckNoUnplannedOSDs(ctx context.Context) error {
 	if d.Host.Machine.BootID == "" {
 		return d.Host.Machine.CheckUnreachable(ctx)
 	}
-	if err := step.All(d.Host.Machine.CheckSameBoot, d.Wiper.CheckUnchanged)(ctx); err != nil {
+	if err := step.ChainChecks(d.Host.Machine.CheckSameBoot, d.Wiper.CheckDisksUnchanged)(ctx); err != nil {
 		return err
 	}
 	osds, err := d.Host.osdsOnDisks(ctx, d.Wiper.Selection.Kept, d.Host.Destroyed.FSID)
@@ -33,12 +33,12 @@ func (d Destroyer) CheckUnchanged(ctx context.Context) error {
 	return err
 }
 
-// CheckEmpty refuses while Ceph has data on the OSDs that would be lost.
-func (d Destroyer) CheckEmpty(ctx context.Context) error {
+// CheckSafeToDestroy refuses while Ceph has data on the OSDs that would be lost.
+func (d OSDDestroyer) CheckSafeToDestroy(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return lifecycle.NotYet
 	}
-	why, err := d.Host.Client.whyNotEmpty(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
+	why, err := d.Host.Client.whyUnsafeToDestroy(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
 	switch {
 	case err != nil || why == "":
 	case strings.Contains(why, "EAGAIN"): // Ceph has yet to notice that the OSDs were stopped: the step asks again
@@ -50,19 +50,19 @@ func (d Destroyer) CheckEmpty(ctx context.Context) error {
 }
 
 // DrainStep has Ceph move the data of the OSDs to other nodes.
-func (d Destroyer) DrainStep() lifecycle.Step {
+func (d OSDDestroyer) DrainStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-drain", Effect: lifecycle.Idempotent, Timeout: moveTimeout,
 		Summary:      "move the data of " + d.Host.Destroyed.String() + " to other nodes",
 		Help:         "Run ceph status and ceph osd df. The OSDs return to service when the run ends.",
-		Precondition: d.CheckUnchanged,
+		Precondition: d.CheckNoUnplannedOSDs,
 		Do: func(ctx context.Context) error {
-			if err := d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "out", d.Host.Destroyed.All); err != nil {
+			if err := d.Host.Client.markOrPurgeOSDs(ctx, d.Host.Machine.Node.Name, "out", d.Host.Destroyed.All); err != nil {
 				return err
 			}
 			what := "Ceph to move the data of " + d.Host.Destroyed.String() + " to other nodes"
 			return lifecycle.Wait(ctx, what, 6*d.Host.Machine.PollInterval(), moveTimeout, func(ctx context.Context) (bool, string, error) {
-				why, err := d.Host.Client.whyNotEmpty(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
+				why, err := d.Host.Client.whyUnsafeToDestroy(ctx, d.Host.Machine.Node.Name, d.Host.Destroyed.All)
 				if err == nil && why != "" {
 					err = lifecycle.SafePoint(ctx)
 				}
@@ -72,11 +72,11 @@ func (d Destroyer) DrainStep() lifecycle.Step {
 	}
 }
 
-// IsTurnedOff is the Done function of the power-off. It refuses a node that was off before this run
+// WasTurnedOffByRun is the Done function of the power-off. It refuses a node that was off before this run
 // turned it off: its disks cannot be compared with the plan, and the armed boot would erase any disk.
-func (d Destroyer) IsTurnedOff(ctx context.Context) (bool, error) {
+func (d OSDDestroyer) WasTurnedOffByRun(ctx context.Context) (bool, error) {
 	off, err := d.IsOff(ctx)
-	if off && !step.WasBegun(ctx) {
+	if off && !step.WasBegunWithoutResult(ctx) {
 		return false, lifecycle.Precondition.Errorf("the node is off, and this run has not turned it off, so that its " +
 			"disks cannot be checked: turn it on, run the operation post-rebuild, and make a new plan")
 	}
@@ -84,7 +84,7 @@ func (d Destroyer) IsTurnedOff(ctx context.Context) (bool, error) {
 }
 
 // PurgeStep purges the OSDs from Ceph, after verifying that their volumes are gone.
-func (d Destroyer) PurgeStep() lifecycle.Step {
+func (d OSDDestroyer) PurgeStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-purge", Effect: lifecycle.Idempotent, Summary: "purge " + d.Host.Destroyed.String() + " from Ceph",
 		Help: "Check the node's console: its boot must have erased the OSDs.",
@@ -95,7 +95,7 @@ func (d Destroyer) PurgeStep() lifecycle.Step {
 			if err := d.Host.Machine.CheckIdentity(ctx); err != nil {
 				return err
 			}
-			volumes, err := d.Host.volumeTags(ctx)
+			volumes, err := d.Host.readLVMTags(ctx)
 			for name, tags := range volumes {
 				if osd, ok := parseOSDTags(tags, d.Host.Destroyed.FSID); ok && err == nil && slices.Contains(d.Host.Destroyed.All, osd) {
 					err = lifecycle.Precondition.Errorf("its boot did not erase osd.%d on %s; look at its console", osd, name)
@@ -104,13 +104,13 @@ func (d Destroyer) PurgeStep() lifecycle.Step {
 			return err
 		},
 		Do: func(ctx context.Context) error {
-			return d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "purge", d.Host.Destroyed.All)
+			return d.Host.Client.markOrPurgeOSDs(ctx, d.Host.Machine.Node.Name, "purge", d.Host.Destroyed.All)
 		},
 	}
 }
 
 // RemoveOSDFilesStep removes the restored files of the destroyed OSDs. It is a separate step, because Ceph later creates new OSDs with the same IDs, whose files are in the same place.
-func (d Destroyer) RemoveOSDFilesStep() lifecycle.Step {
+func (d OSDDestroyer) RemoveOSDFilesStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-remove-files", Effect: lifecycle.Idempotent, Summary: "remove the restored files of " + d.Host.Destroyed.String(),
 		Help: "Remove the directories of these OSDs beneath /var/lib/ceph on the node.",
@@ -120,13 +120,13 @@ func (d Destroyer) RemoveOSDFilesStep() lifecycle.Step {
 		},
 		Precondition: d.Host.Machine.CheckIdentity,
 		Do: func(ctx context.Context) error {
-			return d.Host.Machine.RunScript(ctx, "ncn.osds-remove-files", append([]string{d.Host.Destroyed.FSID}, formatIDs(d.Host.Destroyed.All)...)...)
+			return d.Host.Machine.RunScript(ctx, "ncn.osds-remove-files", append([]string{d.Host.Destroyed.FSID}, formatOSDIDs(d.Host.Destroyed.All)...)...)
 		},
 	}
 }
 
-// CleanupStep marks the OSDs in again that this run marked out and did not destroy.
-func (d Destroyer) CleanupStep() lifecycle.Step {
+// MarkSurvivingOSDsInStep marks the OSDs in again that this run marked out and did not destroy.
+func (d OSDDestroyer) MarkSurvivingOSDsInStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "osds-cleanup", Effect: lifecycle.Idempotent, Summary: "mark " + d.Host.Destroyed.String() + " in again if they were not destroyed",
 		Help: "Run ceph osd in for the OSDs of the node.",
@@ -134,7 +134,7 @@ func (d Destroyer) CleanupStep() lifecycle.Step {
 			if !step.WasAttempted(ctx, "osds-drain") || d.Host.mayBeErased(ctx) {
 				return nil
 			}
-			return d.Host.Client.changeOSDs(ctx, d.Host.Machine.Node.Name, "in", d.Host.Destroyed.In)
+			return d.Host.Client.markOrPurgeOSDs(ctx, d.Host.Machine.Node.Name, "in", d.Host.Destroyed.In)
 		},
 	}
 }

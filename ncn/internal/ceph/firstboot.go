@@ -24,17 +24,17 @@ type FirstBoot struct {
 	GlobalData map[string]any
 	// DestroysOSDs permits the plan's own step "arm".
 	DestroysOSDs bool
-	// CorrectsBSS means that the plan begins with [FirstBoot.KeepOSDsStep].
+	// CorrectsBSS means that the plan begins with [FirstBoot.DisableClusterBootstrapStep].
 	CorrectsBSS bool
 }
 
-// CheckNotArmed refuses a node whose next boot would erase all its disks.
-func (f FirstBoot) CheckNotArmed(ctx context.Context) error {
+// CheckDiskWipeNotArmed refuses a node whose next boot would erase all its disks.
+func (f FirstBoot) CheckDiskWipeNotArmed(ctx context.Context) error {
 	if f.DestroysOSDs && step.Succeeded(ctx, "arm") {
 		return nil
 	}
 	e, err := f.BSS.Get(ctx, f.Node.XName)
-	if err == nil && bss.IsArmed(e) {
+	if err == nil && bss.IsDiskWipeArmed(e) {
 		return lifecycle.Precondition.Errorf(
 			"its next boot would destroy its OSDs, because metal.no-wipe is not 1: disarm it (operation disarm)")
 	}
@@ -44,7 +44,7 @@ func (f FirstBoot) CheckNotArmed(ctx context.Context) error {
 // CheckKeepsOSDs refuses to reinstall a storage node whose next boot might destroy its OSDs.
 func (f FirstBoot) CheckKeepsOSDs(ctx context.Context) error {
 	refuse := lifecycle.Precondition.Errorf
-	if err := f.CheckNotArmed(ctx); err != nil {
+	if err := f.CheckDiskWipeNotArmed(ctx); err != nil {
 		return err
 	}
 	if erase, set := f.GlobalData["wipe-ceph-osds"]; set && erase != "no" {
@@ -57,46 +57,46 @@ func (f FirstBoot) CheckKeepsOSDs(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if commands, _ := bss.GetUser(e, "runcmd"); strings.Contains(fmt.Sprint(commands), bootstrapCeph) {
+	if commands, _ := bss.GetUserData(e, "runcmd"); strings.Contains(fmt.Sprint(commands), bootstrapCeph) {
 		return refuse("its first boot would make a new Ceph cluster: take %s out of runcmd in its user-data", bootstrapCeph)
 	}
 	global, err := f.BSS.Get(ctx, bss.Global)
 	if err != nil {
 		return err
 	}
-	if erase, _ := bss.GetMeta(global, "wipe-ceph-osds"); erase != "no" {
+	if erase, _ := bss.GetMetaData(global, "wipe-ceph-osds"); erase != "no" {
 		return refuse("wipe-ceph-osds is %v in the meta-data of Global: set it to \"no\"", erase)
 	}
 	return nil
 }
 
-// KeepOSDsStep removes the settings from BSS with which a storage node makes a new Ceph cluster at its
+// DisableClusterBootstrapStep removes the settings from BSS with which a storage node makes a new Ceph cluster at its
 // boot, and erases the disks of this one. The installation of the whole cluster may have left them.
-func (f FirstBoot) KeepOSDsStep() lifecycle.Step {
+func (f FirstBoot) DisableClusterBootstrapStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "keep-osds", Effect: lifecycle.Idempotent,
 		Summary: "let " + f.Node.Name + " join the existing Ceph cluster when it boots",
 		Help:    "Check BSS.",
 		Do: func(ctx context.Context) error {
-			err := bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "wipe-ceph-osds", "no") })
+			err := bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "wipe-ceph-osds", "no") })
 			if err != nil {
 				return err
 			}
 			return bss.Update(ctx, f.BSS, f.Node.XName, func(e *bss.Entry) error {
-				value, _ := bss.GetUser(*e, "runcmd")
+				value, _ := bss.GetUserData(*e, "runcmd")
 				commands, _ := value.([]any)
 				rest := slices.DeleteFunc(slices.Clone(commands), func(c any) bool { return strings.Contains(fmt.Sprint(c), bootstrapCeph) })
 				if len(rest) == len(commands) {
 					return nil
 				}
-				return bss.SetUser(e, "runcmd", rest)
+				return bss.SetUserData(e, "runcmd", rest)
 			})
 		},
 	}
 }
 
-// PreloadStep makes all storage nodes load Ceph's images at their first boot.
-func (f FirstBoot) PreloadStep(inventory lifecycle.Inventory) lifecycle.Step {
+// EnableImagePreloadStep makes all storage nodes load Ceph's images at their first boot.
+func (f FirstBoot) EnableImagePreloadStep(inventory lifecycle.Inventory) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "preload-images", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "make storage nodes load Ceph's images when they are rebuilt",
 		Help: "Check BSS.",
@@ -120,7 +120,7 @@ func (f FirstBoot) PreloadStep(inventory lifecycle.Inventory) lifecycle.Step {
 
 // addImagePreload changes the commands that a storage node runs at its first boot, so that they load Ceph's images.
 func addImagePreload(e *bss.Entry) error {
-	value, _ := bss.GetUser(*e, "runcmd")
+	value, _ := bss.GetUserData(*e, "runcmd")
 	old, _ := value.([]any)
 	var commands []any
 	for _, c := range old {
@@ -131,5 +131,5 @@ func addImagePreload(e *bss.Entry) error {
 		commands = append(commands, c)
 	}
 	at := slices.IndexFunc(commands, func(c any) bool { return strings.Contains(fmt.Sprint(c), "update_ca_certs.py") }) + 1
-	return bss.SetUser(e, "runcmd", slices.Insert(commands, at, any(loadImages)))
+	return bss.SetUserData(e, "runcmd", slices.Insert(commands, at, any(loadImages)))
 }

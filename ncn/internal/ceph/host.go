@@ -22,8 +22,8 @@ type Host struct {
 	LacksFiles bool
 }
 
-// NoOutStep keeps Ceph from moving the data of the node's OSDs while they are down.
-func (h Host) NoOutStep() lifecycle.Step {
+// SetNooutStep keeps Ceph from moving the data of the node's OSDs while they are down.
+func (h Host) SetNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "ceph-noout", Effect: lifecycle.Idempotent, Summary: "keep Ceph from replacing the OSDs of " + node,
@@ -32,15 +32,15 @@ func (h Host) NoOutStep() lifecycle.Step {
 	}
 }
 
-// StopSteps stop Ceph on the node, so that its files do not change during the backup.
-func (h Host) StopSteps(mayGoDown step.Check) []lifecycle.Step {
+// SetNooutAndStopSteps stop Ceph on the node, so that its files do not change during the backup.
+func (h Host) SetNooutAndStopSteps(mayGoDown step.Check) []lifecycle.Step {
 	node := h.Machine.Node.Name
 	return []lifecycle.Step{
-		h.NoOutStep(),
+		h.SetNooutStep(),
 		{
 			ID: "ceph-stop", Effect: lifecycle.Idempotent, Summary: "stop Ceph on " + node,
 			Help:         "If another storage node has failed, repair that one first.",
-			Precondition: step.All(h.Machine.CheckSameBoot, mayGoDown), // another node may have failed since the step ceph-ready
+			Precondition: step.ChainChecks(h.Machine.CheckSameBoot, mayGoDown), // another node may have failed since the step ceph-ready
 			Do:           func(ctx context.Context) error { return h.Machine.RunScript(ctx, "ncn.ceph-service", "disable") },
 		},
 	}
@@ -59,7 +59,7 @@ func (h Host) CheckStopped(ctx context.Context) error {
 	return err
 }
 
-func (h Host) waitFor(ctx context.Context, what string, ok func(status HostStatus) bool) error {
+func (h Host) waitForStatus(ctx context.Context, what string, ok func(status HostStatus) bool) error {
 	return lifecycle.Wait(ctx, what, 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(), func(ctx context.Context) (bool, string, error) {
 		status, err := h.Client.HostStatus(ctx, h.Machine.Node.Name)
 		return err == nil && ok(status), status.Summary, err
@@ -79,8 +79,8 @@ func (h Host) areDaemonsRunning(status HostStatus) bool {
 	return status.Up && (h.Destroyed == nil || status.OSDs >= len(h.Destroyed.All))
 }
 
-// ReturnSteps start the Ceph daemons of a node that was reinstalled and has its files again.
-func (h Host) ReturnSteps() []lifecycle.Step {
+// RejoinClusterSteps start the Ceph daemons of a node that was reinstalled and has its files again.
+func (h Host) RejoinClusterSteps() []lifecycle.Step {
 	node := h.Machine.Node.Name
 	return []lifecycle.Step{
 		{
@@ -88,7 +88,7 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 			Summary: "add " + node + " to Ceph again, and deploy its daemons",
 			Help:    "Run ceph orch ps and ceph health detail, then the operation post-rebuild.",
 			Done: func(ctx context.Context) (bool, error) {
-				if h.Reinstalls && !step.WasBegun(ctx) {
+				if h.Reinstalls && !step.WasBegunWithoutResult(ctx) {
 					return false, nil // the new system has no daemons, even if the node has neither a monitor nor OSDs
 				}
 				return h.newStatusCheck(h.areDaemonsRunning)(ctx)
@@ -98,17 +98,17 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 				if err := h.pullImages(ctx); err != nil {
 					return err
 				}
-				key, err := h.Client.runOnPeer(ctx, node, "ncn.ceph-key")
+				key, err := h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-key")
 				if err != nil {
 					return err
 				}
 				if err := h.Machine.RunScript(ctx, "ncn.authorize", strings.TrimSpace(key)); err != nil {
 					return err
 				}
-				if _, err = h.Client.runOnPeer(ctx, node, "ncn.ceph-return", node); err != nil {
+				if _, err = h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-return", node); err != nil {
 					return err
 				}
-				return h.waitFor(ctx, "the monitor and OSDs of "+node+" to run", h.areDaemonsRunning)
+				return h.waitForStatus(ctx, "the monitor and OSDs of "+node+" to run", h.areDaemonsRunning)
 			},
 		},
 		h.clearNoOutStep(),
@@ -116,7 +116,7 @@ func (h Host) ReturnSteps() []lifecycle.Step {
 			ID: "ceph-healthy", Effect: lifecycle.Idempotent, Timeout: h.Machine.Timeouts.ForServices(),
 			Summary: "wait until Ceph is healthy, and archive its crash reports",
 			Help:    "Run ceph health detail.",
-			Do:      h.awaitHealth,
+			Do:      h.awaitHealthArchivingCrashes,
 		},
 	}
 }
@@ -132,9 +132,9 @@ func (h Host) clearNoOutStep() lifecycle.Step {
 	}
 }
 
-// CleanupStep handles a node on which this run has stopped Ceph. If the node was not erased, Ceph is started again; otherwise the
+// RestartAndClearNooutStep handles a node on which this run has stopped Ceph. If the node was not erased, Ceph is started again; otherwise the
 // run ends with StateNeedsHuman. In both cases the flag noout is removed.
-func (h Host) CleanupStep() lifecycle.Step {
+func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 	node := h.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "ceph-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
@@ -146,16 +146,16 @@ func (h Host) CleanupStep() lifecycle.Step {
 			}
 			var err error
 			if step.WasAttempted(ctx, "ceph-stop") && !step.Succeeded(ctx, "ceph-return") {
-				err = h.startCeph(ctx)
+				err = h.startCephUnlessErased(ctx)
 			}
 			return errors.Join(err, h.Client.changeNoOut(ctx, node, "unset"))
 		},
 	}
 }
 
-// WipeCleanupStep is CleanupStep for a plan that is meant to leave a wiped node out of Ceph.
-func (h Host) WipeCleanupStep() lifecycle.Step {
-	s := h.CleanupStep()
+// RestartUnlessWipedStep is CleanupStep for a plan that is meant to leave a wiped node out of Ceph.
+func (h Host) RestartUnlessWipedStep() lifecycle.Step {
+	s := h.RestartAndClearNooutStep()
 	undo := s.Do
 	s.Do = func(ctx context.Context) error {
 		if step.Succeeded(ctx, "wipe") {
@@ -166,12 +166,12 @@ func (h Host) WipeCleanupStep() lifecycle.Step {
 	return s
 }
 
-func (h Host) startCeph(ctx context.Context) error {
+func (h Host) startCephUnlessErased(ctx context.Context) error {
 	id, err := h.Machine.Inspect(ctx)
 	if err != nil || h.mayBeErased(ctx) || id.Wiped != "" || h.LacksFiles {
 		advice := "continue the job, or rebuild the node"
 		if osds := h.Destroyed; osds != nil && len(osds.In) > 0 && !step.Succeeded(ctx, "osds-purge") {
-			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(formatIDs(osds.In), " ")
+			advice += "; if its OSDs have survived, run: ceph osd in " + strings.Join(formatOSDIDs(osds.In), " ")
 		}
 		return lifecycle.Precondition.Errorf("its OSDs are down, and its installation may be gone; %s", advice)
 	}

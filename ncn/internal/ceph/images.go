@@ -9,16 +9,16 @@ import (
 	"github.com/ncnkit/lifecycle/ncn/internal/machine"
 )
 
-// ListImages returns the container images of Ceph's daemons and of its monitoring.
-func (c Client) ListImages(ctx context.Context, host string) ([]string, error) {
-	out, err := c.runOnPeer(ctx, host, "ncn.ceph-images")
+// ListContainerImages returns the container images of Ceph's daemons and of its monitoring.
+func (c Client) ListContainerImages(ctx context.Context, host string) ([]string, error) {
+	out, err := c.runOnOtherStorageNode(ctx, host, "ncn.ceph-images")
 	return strings.Fields(out), err
 }
 
 // pullImages pulls the images from Nexus before cephadm needs them (docs-csm,
 // storage.add-node-to-ceph.yaml).
 func (h Host) pullImages(ctx context.Context) error {
-	images, err := h.Client.ListImages(ctx, h.Machine.Node.Name)
+	images, err := h.Client.ListContainerImages(ctx, h.Machine.Node.Name)
 	images = slices.DeleteFunc(images, func(image string) bool { return !strings.HasPrefix(image, "registry.local/") })
 	if err != nil || len(images) == 0 {
 		return err
@@ -26,16 +26,16 @@ func (h Host) pullImages(ctx context.Context) error {
 	return h.Machine.RunScript(ctx, "ncn.ceph-pull", machine.PrefixWithCount(images)...)
 }
 
-// awaitHealth waits for a healthy Ceph. Daemons may crash once while they are deployed, and Ceph warns
+// awaitHealthArchivingCrashes waits for a healthy Ceph. Daemons may crash once while they are deployed, and Ceph warns
 // until their reports are archived (docs-csm, storage.ceph-health-check.yaml).
-func (h Host) awaitHealth(ctx context.Context) error {
+func (h Host) awaitHealthArchivingCrashes(ctx context.Context) error {
 	node := h.Machine.Node.Name
 	return lifecycle.Wait(ctx, "Ceph to be healthy", 2*h.Machine.PollInterval(), h.Machine.Timeouts.ForServices(),
 		func(ctx context.Context) (bool, string, error) {
 			status, err := h.Client.HostStatus(ctx, node)
 			if err == nil && status.Crashed && !status.Healthy {
 				lifecycle.SetStepMessage(ctx, "crash reports were archived; see ceph crash ls")
-				_, err = h.Client.runOnPeer(ctx, node, "ncn.ceph-archive")
+				_, err = h.Client.runOnOtherStorageNode(ctx, node, "ncn.ceph-archive")
 			}
 			return err == nil && status.Healthy, status.Summary, err
 		})

@@ -25,11 +25,11 @@ type OSDs struct {
 	In   []int  `json:"in,omitempty"` // the OSDs that are marked in
 }
 
-func (o *OSDs) String() string { return "osd." + strings.Join(formatIDs(o.All), ", osd.") }
+func (o *OSDs) String() string { return "osd." + strings.Join(formatOSDIDs(o.All), ", osd.") }
 
-// ReadOSDs finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them. For a node that does not answer, ReadOSDs returns all OSDs that Ceph lists.
-func (h Host) ReadOSDs(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
-	answer, err := h.Client.runOnPeer(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
+// FindOSDsToDestroy finds the OSDs on the disks to erase, and refuses if Ceph cannot spare them. For a node that does not answer, FindOSDsToDestroy returns all OSDs that Ceph lists.
+func (h Host) FindOSDsToDestroy(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
+	answer, err := h.Client.runOnOtherStorageNode(ctx, h.Machine.Node.Name, "ncn.ceph-osds")
 	if err != nil {
 		return nil, err
 	}
@@ -43,33 +43,33 @@ func (h Host) ReadOSDs(ctx context.Context, disks []disk.Disk) (*OSDs, error) {
 			return nil, err
 		}
 	}
-	for _, osd := range c.listOSDs(h.Machine.Node.Name) {
+	for _, osd := range c.osdsOfHost(h.Machine.Node.Name) {
 		if h.Machine.BootID == "" || osd.Weight == 0 { // its disk may be erased or replaced
 			all = append(all, osd.ID)
 		}
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
-	in, err := c.checkCanSpare(h.Machine.Node.Name, all)
+	in, err := c.checkOthersCanHoldData(h.Machine.Node.Name, all)
 	return &OSDs{FSID: c.fsid, All: all, In: in}, err
 }
 
 // osdsOnDisks returns the OSDs on the disks that are erased. It refuses anything else on them.
 func (h Host) osdsOnDisks(ctx context.Context, disks []disk.Disk, fsid string) ([]int, error) {
-	devices, _, err := disk.List(ctx, h.Machine)
+	devices, _, err := disk.ListBlockDevices(ctx, h.Machine)
 	if err != nil {
 		return nil, err
 	}
-	tags, err := h.volumeTags(ctx)
+	tags, err := h.readLVMTags(ctx)
 	if err != nil {
 		return nil, err
 	}
 	return findOSDsOnDevices(devices, disks, tags, fsid)
 }
 
-// volumeTags returns the tags of the node's logical volumes, by their devices.
-func (h Host) volumeTags(ctx context.Context) (map[string]string, error) {
-	out, err := h.Machine.Run(ctx, machine.Command("ncn.osds"))
+// readLVMTags returns the tags of the node's logical volumes, by their devices.
+func (h Host) readLVMTags(ctx context.Context) (map[string]string, error) {
+	out, err := h.Machine.Run(ctx, machine.ScriptCommand("ncn.osds"))
 	tags := map[string]string{}
 	for line := range strings.Lines(string(out.Stdout)) {
 		name, list, _ := strings.Cut(strings.TrimSpace(line), " ")
@@ -97,7 +97,7 @@ func findOSDsOnDevices(devices []disk.Device, disks []disk.Disk, tags map[string
 		}
 	}
 	for i := range devices {
-		named, unnamed := devices[i].Disk()
+		named, unnamed := devices[i].StableIdentity()
 		if unnamed != nil || !slices.ContainsFunc(disks, func(d disk.Disk) bool { return d.ID == named.ID }) {
 			continue
 		}
@@ -159,7 +159,7 @@ func parseCephOSDs(answer string) (c cephOSDs, err error) {
 	return c, err
 }
 
-func (c cephOSDs) listOSDs(node string) []cephNode {
+func (c cephOSDs) osdsOfHost(node string) []cephNode {
 	at := slices.IndexFunc(c.tree.Nodes, func(n cephNode) bool { return n.Type == "host" && n.Name == node })
 	return slices.DeleteFunc(slices.Clone(c.tree.Nodes), func(n cephNode) bool {
 		return at < 0 || !slices.Contains(c.tree.Nodes[at].Children, n.ID)
@@ -169,8 +169,8 @@ func (c cephOSDs) listOSDs(node string) []cephNode {
 // nearFullRatio is the usage of an OSD at which Ceph warns.
 const nearFullRatio = 0.85
 
-// checkCanSpare refuses if the other nodes cannot take the data of a node's OSDs. It returns the OSDs that have data.
-func (c cephOSDs) checkCanSpare(node string, osds []int) (in []int, err error) {
+// checkOthersCanHoldData refuses if the other nodes cannot take the data of a node's OSDs. It returns the OSDs that have data.
+func (c cephOSDs) checkOthersCanHoldData(node string, osds []int) (in []int, err error) {
 	refuse := func(format string, args ...any) ([]int, error) {
 		return nil, lifecycle.Precondition.Errorf(format, args...)
 	}

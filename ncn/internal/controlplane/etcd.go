@@ -39,7 +39,7 @@ type Etcd struct {
 	BSS       bss.API
 	Inventory lifecycle.Inventory
 	Machine   machine.Machine
-	Member    *Member // at planning; see ReadMember
+	Member    *Member // at planning; see ReadRemovableMember
 }
 
 func (e Etcd) plannedMember() etcd.Member {
@@ -48,14 +48,14 @@ func (e Etcd) plannedMember() etcd.Member {
 	return m
 }
 
-// ReadMember returns the node's member, and refuses if etcd cannot do without the node.
-func (e Etcd) ReadMember(ctx context.Context) (*Member, error) {
+// ReadRemovableMember returns the node's member, and refuses if etcd cannot do without the node.
+func (e Etcd) ReadRemovableMember(ctx context.Context) (*Member, error) {
 	name := e.Machine.Node.Name
 	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	members, own, err := e.findMembers(ctx, peers, name)
+	members, own, err := e.findMembersOfMasters(ctx, peers, name)
 	if err != nil {
 		return nil, err
 	}
@@ -67,13 +67,13 @@ func (e Etcd) ReadMember(ctx context.Context) (*Member, error) {
 	return m, etcd.CheckCanLeave(members, own[0])
 }
 
-// Tolerance returns how many members may fail now, and the minimum while the masters are taken out one by one.
-func (e Etcd) Tolerance(ctx context.Context, masters []string) (now, worst int, err error) {
+// FailureTolerance returns how many members may fail now, and the minimum while the masters are taken out one by one.
+func (e Etcd) FailureTolerance(ctx context.Context, masters []string) (now, worst int, err error) {
 	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
 		return 0, 0, err
 	}
-	members, out, err := e.findMembers(ctx, peers, masters...)
+	members, out, err := e.findMembersOfMasters(ctx, peers, masters...)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -81,8 +81,8 @@ func (e Etcd) Tolerance(ctx context.Context, masters []string) (now, worst int, 
 	return now, slices.Min(while), nil
 }
 
-// findMembers returns all members, and those of the masters. A master that has left gets the ID 0.
-func (e Etcd) findMembers(ctx context.Context, peers map[string]string, masters ...string) (all, found []etcd.Member, err error) {
+// findMembersOfMasters returns all members, and those of the masters. A master that has left gets the ID 0.
+func (e Etcd) findMembersOfMasters(ctx context.Context, peers map[string]string, masters ...string) (all, found []etcd.Member, err error) {
 	if all, err = e.Cluster.Members(ctx); err != nil {
 		return nil, nil, err
 	}
@@ -108,7 +108,7 @@ func (e Etcd) readPeerURLs(ctx context.Context) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	records, _ := bss.GetMeta(global, "host_records")
+	records, _ := bss.GetMetaData(global, "host_records")
 	all, _ := records.([]any)
 	peers := map[string]string{}
 	for _, n := range nodes {
@@ -164,7 +164,7 @@ func (e Etcd) writeSnapshot(ctx context.Context, out io.Writer, created time.Tim
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return err
 	}
-	size, err := etcd.CheckSnapshot(f)
+	size, err := etcd.VerifySnapshotChecksum(f)
 	if err != nil {
 		return err
 	}
@@ -196,12 +196,12 @@ func (e Etcd) LeaveStep(before step.Check) lifecycle.Step {
 		},
 		Help:         "Repair the master or the member of etcd that the reason names.",
 		Precondition: before,
-		Do:           func(ctx context.Context) error { return etcd.Leave(ctx, e.Cluster, e.plannedMember()) },
+		Do:           func(ctx context.Context) error { return etcd.RemoveMemberSafely(ctx, e.Cluster, e.plannedMember()) },
 	}
 }
 
-// CheckLeft refuses to erase a voting member of etcd.
-func (e Etcd) CheckLeft(ctx context.Context) error {
+// CheckMemberRemoved refuses to erase a voting member of etcd.
+func (e Etcd) CheckMemberRemoved(ctx context.Context) error {
 	members, err := e.Cluster.Members(ctx)
 	if err != nil {
 		return err
@@ -241,17 +241,17 @@ func (e Etcd) JoinStep() lifecycle.Step {
 		},
 		Do: func(ctx context.Context) error {
 			old := e.plannedMember()
-			if _, err := etcd.Join(ctx, e.Cluster, old.Peer, old.ID); err != nil {
+			if _, err := etcd.AddMemberIfAbsent(ctx, e.Cluster, old.Peer, old.ID); err != nil {
 				return err
 			}
-			return e.checkMembers(ctx)
+			return e.checkMembersMatchBSS(ctx)
 		},
 	}
 }
 
-// checkMembers refuses if the members of etcd differ from BSS's list of masters, because the etcd of a booting master would then exit
+// checkMembersMatchBSS refuses if the members of etcd differ from BSS's list of masters, because the etcd of a booting master would then exit
 // at once.
-func (e Etcd) checkMembers(ctx context.Context) error {
+func (e Etcd) checkMembersMatchBSS(ctx context.Context) error {
 	peers, err := e.readPeerURLs(ctx)
 	if err != nil {
 		return err
@@ -277,9 +277,9 @@ func (e Etcd) checkMembers(ctx context.Context) error {
 	return nil
 }
 
-// CleanupStep handles a master that this run removed from etcd and that is not back. A master that was not erased joins again,
+// RejoinUnlessErasedStep handles a master that this run removed from etcd and that is not back. A master that was not erased joins again,
 // without its old data. If the node is not a healthy member within 2 minutes, the run ends with StateNeedsHuman.
-func (e Etcd) CleanupStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
+func (e Etcd) RejoinUnlessErasedStep(gates gate.Cluster, mayBeErased func(context.Context) bool) lifecycle.Step {
 	node := e.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "etcd-cleanup", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout, Summary: "if " + node + " has left etcd and was not erased, add it again",
@@ -302,7 +302,7 @@ func (e Etcd) CleanupStep(gates gate.Cluster, mayBeErased func(context.Context) 
 				}
 			}
 			gates.Interruptible = true
-			if err := gates.WaitMember(ctx, e.Machine.Node, 2*time.Minute); err != nil {
+			if err := gates.WaitEtcdMemberHealthy(ctx, e.Machine.Node, 2*time.Minute); err != nil {
 				return lifecycle.Precondition.Errorf("the node has left etcd, and is not back, so that no other master may fail; rebuild the node again: %w", err)
 			}
 			return nil
@@ -316,14 +316,14 @@ func (e Etcd) rejoinEtcd(ctx context.Context) error {
 		return err
 	}
 	old := e.plannedMember()
-	if _, err := etcd.Join(ctx, e.Cluster, old.Peer, old.ID); err != nil {
+	if _, err := etcd.AddMemberIfAbsent(ctx, e.Cluster, old.Peer, old.ID); err != nil {
 		return err
 	}
 	return e.Machine.RunScript(ctx, "ncn.etcd-restart", e.Machine.Node.XName, e.Machine.UUID, e.Machine.BootID, disk.WipeToken(ctx))
 }
 
-// IsHealthy reports whether the node has a healthy member.
-func (e Etcd) IsHealthy(ctx context.Context) (bool, error) {
+// HasHealthyMember reports whether the node has a healthy member.
+func (e Etcd) HasHealthyMember(ctx context.Context) (bool, error) {
 	members, err := e.Cluster.Members(ctx)
 	return slices.ContainsFunc(members, func(m etcd.Member) bool { return m.Name == e.Machine.Node.Name && m.Healthy }), err
 }

@@ -25,7 +25,7 @@ type FirstMaster struct {
 
 // CheckNotFirstMaster refuses unless another master is the first master.
 func (f FirstMaster) CheckNotFirstMaster(ctx context.Context) error {
-	switch first, err := f.readName(ctx); {
+	switch first, err := f.readHostnameFromBSS(ctx); {
 	case err != nil:
 		return err
 	case first == "":
@@ -37,22 +37,22 @@ func (f FirstMaster) CheckNotFirstMaster(ctx context.Context) error {
 	return nil
 }
 
-func (f FirstMaster) readName(ctx context.Context) (string, error) {
+func (f FirstMaster) readHostnameFromBSS(ctx context.Context) (string, error) {
 	e, err := f.BSS.Get(ctx, bss.Global)
-	first, _ := bss.GetMeta(e, "first-master-hostname")
+	first, _ := bss.GetMetaData(e, "first-master-hostname")
 	name, _ := first.(string)
 	return name, err
 }
 
-// PromoteStep makes another master the first master, if the node is the first master.
-func (f FirstMaster) PromoteStep() lifecycle.Step {
+// PromoteOtherMasterStep makes another master the first master, if the node is the first master.
+func (f FirstMaster) PromoteOtherMasterStep() lifecycle.Step {
 	node := f.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "first-master", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout,
 		Summary: "if " + node + " is the first master, promote another master",
 		Help:    "Repair one of the other masters.",
 		Done: func(ctx context.Context) (bool, error) {
-			first, err := f.readName(ctx)
+			first, err := f.readHostnameFromBSS(ctx)
 			return err == nil && first != "" && first != node, err
 		},
 		Do: f.promoteOtherMaster,
@@ -70,7 +70,7 @@ func (f FirstMaster) promoteOtherMaster(ctx context.Context) error {
 		if m.Role != lifecycle.Master || m.Name == f.Machine.Node.Name {
 			continue
 		}
-		err := f.checkCandidate(ctx, m)
+		err := f.checkPromotionCandidate(ctx, m)
 		if err == nil {
 			err = f.InstallDocs(ctx, f.Machine.Peer(m))
 		}
@@ -79,7 +79,7 @@ func (f FirstMaster) promoteOtherMaster(ctx context.Context) error {
 			err = f.Machine.Peer(m).RunScript(ctx, "ncn.promote")
 		}
 		if err == nil {
-			return bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMeta(e, "first-master-hostname", m.Name) })
+			return bss.Update(ctx, f.BSS, bss.Global, func(e *bss.Entry) error { return bss.SetMetaData(e, "first-master-hostname", m.Name) })
 		}
 		if ctx.Err() != nil {
 			return err
@@ -89,14 +89,14 @@ func (f FirstMaster) promoteOtherMaster(ctx context.Context) error {
 	return lifecycle.Precondition.Errorf("no other master could be promoted; repair one of them first: %s", strings.Join(refusals, "; "))
 }
 
-// checkCandidate refuses to promote a master that is out of service, or armed: a first master that is
+// checkPromotionCandidate refuses to promote a master that is out of service, or armed: a first master that is
 // installed anew creates a new cluster.
-func (f FirstMaster) checkCandidate(ctx context.Context, master lifecycle.Node) error {
+func (f FirstMaster) checkPromotionCandidate(ctx context.Context, master lifecycle.Node) error {
 	e, err := f.BSS.Get(ctx, master.XName)
 	if err != nil {
 		return err
 	}
-	if bss.IsArmed(e) || boot.ResetsOverlay(e.Params) {
+	if bss.IsDiskWipeArmed(e) || boot.ResetsOverlay(e.Params) {
 		return lifecycle.Precondition.Errorf("the master %s would be reinstalled at its next boot", master.Name)
 	}
 	return f.CheckInService(ctx, master)

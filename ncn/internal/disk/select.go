@@ -58,9 +58,9 @@ type Device struct {
 	overlay   string // mount point of an overlay whose upper directory is on this device
 }
 
-// List returns the machine's block devices, and the digest of the listing.
-func List(ctx context.Context, m machine.Machine) (devices []Device, digest string, err error) {
-	out, err := m.Run(ctx, machine.Command("ncn.disks"))
+// ListBlockDevices returns the machine's block devices, and the digest of the listing.
+func ListBlockDevices(ctx context.Context, m machine.Machine) (devices []Device, digest string, err error) {
+	out, err := m.Run(ctx, machine.ScriptCommand("ncn.disks"))
 	if err != nil {
 		return nil, "", err
 	}
@@ -121,8 +121,8 @@ func (d *Device) Walk(visit func(*Device)) {
 	}
 }
 
-// Disk returns the stable ID of a disk, or refuses a disk without one.
-func (d *Device) Disk() (Disk, error) {
+// StableIdentity returns the stable ID of a disk, or refuses a disk without one.
+func (d *Device) StableIdentity() (Disk, error) {
 	var id string
 	switch {
 	case d.WWN != "":
@@ -147,7 +147,7 @@ type installation struct {
 	crypt    string   // the open device of a LUKS container, and the container's label
 }
 
-func installationOf(role lifecycle.Role) installation {
+func installationLayoutOfRole(role lifecycle.Role) installation {
 	if role == lifecycle.Master {
 		return installation{
 			mounts:   []string{"/var/lib/etcd", "/run/lib-etcd", "/var/lib/sdu"},        // the first is an overlay, which keeps the second busy
@@ -189,16 +189,16 @@ var (
 	ourArrays = []string{"BOOT", "SQFS", "ROOT", "AUX"}
 )
 
-// Select decides which devices a wipe would erase, or refuses. Select is a pure function. Select runs when planning, and again
+// SelectForWipe decides which devices a wipe would erase, or refuses. Select is a pure function. Select runs when planning, and again
 // right before the erasing, and both selections must be equal.
-func Select(devices []Device, role lifecycle.Role) (Selection, error) {
-	own := installationOf(role)
+func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
+	own := installationLayoutOfRole(role)
 	var s Selection
 	names := map[string]string{} // by ID
 	for i := range devices {
 		d := &devices[i]
 		if role == lifecycle.Master {
-			s.addMedium(d)
+			s.addInstallerUSBStick(d)
 		}
 		if d.Type != "disk" || d.Tran == "usb" || d.RO || d.Size == 0 || strings.HasPrefix(d.Name, cephDevices) {
 			continue
@@ -209,7 +209,7 @@ func Select(devices []Device, role lifecycle.Role) (Selection, error) {
 		if d.Tran == "nvme" && !isLocalNVMe(d.transport) {
 			return s, newRefusal("%s is an NVMe disk whose transport is %q, not pcie, and other machines may use it; disconnect it from this node first", d.Name, d.transport)
 		}
-		disk, err := d.Disk()
+		disk, err := d.StableIdentity()
 		if err != nil {
 			return s, err
 		}
@@ -217,7 +217,7 @@ func Select(devices []Device, role lifecycle.Role) (Selection, error) {
 			return s, newRefusal("%s and %s have the same ID, %s: they are two paths to one disk, or a disk and its clone; remove one of them", other, disk.Name, disk.ID)
 		}
 		names[disk.ID] = disk.Name
-		if d.carriesSystem() {
+		if d.holdsRunningSystem() {
 			if err := d.checkNoForeignData(own, disk); err != nil {
 				return s, err
 			}
@@ -255,8 +255,8 @@ func Select(devices []Device, role lifecycle.Role) (Selection, error) {
 	return s, nil
 }
 
-// addMedium selects a USB stick that CSM was installed from for ejection, because a boot from the stick would start another installation.
-func (s *Selection) addMedium(d *Device) {
+// addInstallerUSBStick selects a USB stick that CSM was installed from for ejection, because a boot from the stick would start another installation.
+func (s *Selection) addInstallerUSBStick(d *Device) {
 	if d.Tran != "usb" && d.Type != "loop" { // an image on the stick is mounted, too
 		return
 	}
@@ -305,7 +305,7 @@ func isLocalNVMe(transport string) bool {
 	return len(paths) > 0 && !slices.ContainsFunc(paths, func(path string) bool { return path != "pcie" })
 }
 
-func (d *Device) carriesSystem() bool {
+func (d *Device) holdsRunningSystem() bool {
 	found := false
 	d.Walk(func(d *Device) {
 		for _, at := range systemMounts {
@@ -320,7 +320,7 @@ func (d *Device) carriesSystem() bool {
 // checkNoForeignData refuses a disk of the running system that may also have foreign data, which the armed boot would erase too.
 func (d *Device) checkNoForeignData(own installation, disk Disk) (refused error) {
 	d.Walk(func(part *Device) {
-		if why := part.whyForeign(own); why != "" && refused == nil {
+		if why := part.whyContentIsForeign(own); why != "" && refused == nil {
 			refused = newRefusal("%s (%s) %s; find its owner, or take the disk out of this node", part.Name, disk.ID, why)
 		}
 	})
@@ -334,7 +334,7 @@ func (s *Selection) addWipeTarget(own installation, d *Device, disk Disk) error 
 		if refused != nil {
 			return
 		}
-		refused = s.addDevice(own, disk, part)
+		refused = s.addResourcesToRelease(own, disk, part)
 	})
 	if refused != nil {
 		return refused
@@ -343,12 +343,12 @@ func (s *Selection) addWipeTarget(own installation, d *Device, disk Disk) error 
 	return nil
 }
 
-// addDevice checks one device on a disk, and adds the mounts, volume groups, arrays and LUKS containers that the wipe must release.
-func (s *Selection) addDevice(own installation, disk Disk, d *Device) error {
+// addResourcesToRelease checks one device on a disk, and adds the mounts, volume groups, arrays and LUKS containers that the wipe must release.
+func (s *Selection) addResourcesToRelease(own installation, disk Disk, d *Device) error {
 	if d.Mountpoint != "" && !slices.Contains(own.mounts, d.Mountpoint) {
 		return newRefusal("%s (%s) is mounted at %s, which does not belong to this node's installation; unmount it, or take the disk out", d.Name, disk.ID, d.Mountpoint)
 	}
-	if why := d.whyForeign(own); why != "" {
+	if why := d.whyContentIsForeign(own); why != "" {
 		return newRefusal("%s (%s) %s; find its owner, or take the disk out of this node", d.Name, disk.ID, why)
 	}
 	if d.Signature == "LVM2_member" && len(d.Owner) > 0 && d.Owner[0] != "-" {
@@ -378,8 +378,8 @@ func (s *Selection) addDevice(own installation, disk Disk, d *Device) error {
 	return nil
 }
 
-// whyForeign returns the reason why the device's content may not belong to this node's own installation. The result is "" for own content, and for an empty device.
-func (d *Device) whyForeign(own installation) string {
+// whyContentIsForeign returns the reason why the device's content may not belong to this node's own installation. The result is "" for own content, and for an empty device.
+func (d *Device) whyContentIsForeign(own installation) string {
 	switch {
 	case d.Signature == "crypto_LUKS" && d.label == own.crypt && own.crypt != "":
 		return ""
@@ -446,7 +446,7 @@ func (s Selection) checkUnchanged(now Selection) error {
 	return nil
 }
 
-// LacksPartitionTable reports whether a disk of the running system has lost its partition table.
-func LacksPartitionTable(devices []Device) bool {
-	return slices.ContainsFunc(devices, func(d Device) bool { return d.Type == "disk" && d.carriesSystem() && d.Signature == "" })
+// SystemDiskLacksPartitionTable reports whether a disk of the running system has lost its partition table.
+func SystemDiskLacksPartitionTable(devices []Device) bool {
+	return slices.ContainsFunc(devices, func(d Device) bool { return d.Type == "disk" && d.holdsRunningSystem() && d.Signature == "" })
 }

@@ -42,7 +42,7 @@ signature /dev/zram0
 func TestSelect(t *testing.T) {
 	devices, err := parseDisks([]byte(listing))
 	require.NoError(t, err)
-	s, err := Select(devices, lifecycle.Worker)
+	s, err := SelectForWipe(devices, lifecycle.Worker)
 	require.NoError(t, err)
 	require.Equal(t, []Disk{{ID: "wwn-eui.0025385", Size: 1920383410176, Model: "MZQL2", Name: "/dev/nvme0n1"}}, s.WipeTargets)
 	require.Equal(t, []Disk{{ID: "wwn-0x5002538e1", Size: 480103981056, Model: "SAMSUNG MZ7LH480", Name: "/dev/sda"}}, s.System)
@@ -59,7 +59,7 @@ func TestSelectMirrors(t *testing.T) {
 			{Name: disk + "2", Type: "part", Children: []Device{{Name: "/dev/md0", Type: "raid1", Children: []Device{{Name: "/dev/mapper/metalvg0-B", Type: "lvm"}}}}},
 		}}
 	}
-	s, err := Select([]Device{mirrors("/dev/sda"), mirrors("/dev/sdb")}, lifecycle.Worker)
+	s, err := SelectForWipe([]Device{mirrors("/dev/sda"), mirrors("/dev/sdb")}, lifecycle.Worker)
 	require.NoError(t, err)
 	require.Equal(t, []string{"/dev/md0", "/dev/md1"}, s.Arrays)
 	require.Equal(t, []string{"metalvg0", "metalvg1"}, s.Groups)
@@ -70,7 +70,7 @@ func TestSelectionDetectsChangedDisks(t *testing.T) {
 	chosen := func(text string) Selection {
 		devices, err := parseDisks([]byte(text))
 		require.NoError(t, err)
-		s, err := Select(devices, lifecycle.Worker)
+		s, err := SelectForWipe(devices, lifecycle.Worker)
 		require.NoError(t, err)
 		return s
 	}
@@ -134,7 +134,7 @@ func FuzzParseDisks(f *testing.F) {
 		if err != nil {
 			return
 		}
-		s, err := Select(devices, lifecycle.Worker)
+		s, err := SelectForWipe(devices, lifecycle.Worker)
 		if err != nil {
 			return
 		}

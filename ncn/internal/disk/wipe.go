@@ -44,20 +44,20 @@ func (w Wiper) WipeStep(before step.Check) lifecycle.Step {
 	}
 }
 
-// CheckUnchanged refuses if the current selection of disks differs from the selection at planning.
-func (w Wiper) CheckUnchanged(ctx context.Context) error {
-	_, err := w.checkSameDisks(ctx)
+// CheckDisksUnchanged refuses if the current selection of disks differs from the selection at planning.
+func (w Wiper) CheckDisksUnchanged(ctx context.Context) error {
+	_, err := w.recheckDisksAndDigest(ctx)
 	return err
 }
 
-// checkSameDisks lists the disks, selects again, and refuses if the selection differs from the plan. checkSameDisks returns the digest of
+// recheckDisksAndDigest lists the disks, selects again, and refuses if the selection differs from the plan. recheckDisksAndDigest returns the digest of
 // the checked listing.
-func (w Wiper) checkSameDisks(ctx context.Context) (digest string, err error) {
-	devices, digest, err := List(ctx, w.Machine)
+func (w Wiper) recheckDisksAndDigest(ctx context.Context) (digest string, err error) {
+	devices, digest, err := ListBlockDevices(ctx, w.Machine)
 	if err != nil {
 		return "", err
 	}
-	now, err := Select(devices, w.Machine.Node.Role)
+	now, err := SelectForWipe(devices, w.Machine.Node.Role)
 	if err != nil {
 		return "", err
 	}
@@ -73,13 +73,13 @@ func (w Wiper) checkSameDisks(ctx context.Context) (digest string, err error) {
 	return digest, nil
 }
 
-// CheckNoneAdded refuses a disk that was added after the wipe, because the armed boot would erase it too. A node that does not answer for two minutes passes unchecked, with a remark in the step's record, because only a boot can recover the node.
-func (w Wiper) CheckNoneAdded(ctx context.Context) error {
+// CheckNoDiskAdded refuses a disk that was added after the wipe, because the armed boot would erase it too. A node that does not answer for two minutes passes unchecked, with a remark in the step's record, because only a boot can recover the node.
+func (w Wiper) CheckNoDiskAdded(ctx context.Context) error {
 	node := w.Machine.Node
 	var devices []Device
 	err := lifecycle.Wait(ctx, node.Name+" to list its disks", w.Machine.PollInterval(), 2*time.Minute, func(ctx context.Context) (bool, string, error) {
 		var err error
-		devices, _, err = List(ctx, w.Machine)
+		devices, _, err = ListBlockDevices(ctx, w.Machine)
 		return err == nil, "", err
 	})
 	if errors.Is(err, lifecycle.Timeout) && ctx.Err() == nil {
@@ -89,7 +89,7 @@ func (w Wiper) CheckNoneAdded(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	now, err := Select(devices, w.Machine.Node.Role)
+	now, err := SelectForWipe(devices, w.Machine.Node.Role)
 	if err != nil || node.Role == lifecycle.Storage { // its boot uses only the two smallest disks, which Select has checked
 		return err
 	}
@@ -101,7 +101,7 @@ func (w Wiper) wipeDisks(ctx context.Context) error {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
-	digest, err := w.checkSameDisks(ctx)
+	digest, err := w.recheckDisksAndDigest(ctx)
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (w Wiper) MayHaveErased(ctx context.Context) bool {
 
 func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
 	e, _ := lifecycle.ExecutionFrom(ctx)
-	cmd := machine.Command("ncn.wipe-start", token, fmt.Sprint(e.Epoch))
+	cmd := machine.ScriptCommand("ncn.wipe-start", token, fmt.Sprint(e.Epoch))
 	cmd.Stdin = strings.NewReader(input)
 	out, err := w.Machine.Run(ctx, cmd)
 	if err != nil {
@@ -138,11 +138,11 @@ func (w Wiper) startAndWait(ctx context.Context, token, input string) error {
 	default:
 		return lifecycle.Unknown.Errorf("the node answered %q", answer)
 	}
-	return w.outcomeUnknown(w.waitForCompletion(ctx, token))
+	return w.wrapAsUnknownOutcome(w.waitForCompletion(ctx, token))
 }
 
-// outcomeUnknown returns the error for a wipe that was started and can no longer be observed.
-func (w Wiper) outcomeUnknown(err error) error {
+// wrapAsUnknownOutcome returns the error for a wipe that was started and can no longer be observed.
+func (w Wiper) wrapAsUnknownOutcome(err error) error {
 	if kind := lifecycle.KindOf(err); kind != lifecycle.Conflict && kind != lifecycle.Denied {
 		return err
 	}
@@ -156,7 +156,7 @@ func (w Wiper) buildScriptInput(digest string, victims []Disk) string {
 	line("xname", w.Machine.Node.XName)
 	line("uuid", w.Machine.UUID)
 	line("boot", w.Machine.BootID)
-	for _, unit := range installationOf(w.Machine.Node.Role).services {
+	for _, unit := range installationLayoutOfRole(w.Machine.Node.Role).services {
 		line("service", unit)
 	}
 	for _, v := range w.Selection.Umounts {
@@ -200,7 +200,7 @@ func (w Wiper) waitForCompletion(ctx context.Context, token string) error {
 		case l.state == "refused":
 			return false, "", lifecycle.Precondition.Errorf("the node refused, and erased nothing: %s", l.detail)
 		case l.state == "failed":
-			return false, "", lifecycle.Internal.Errorf("the erasing stopped: %s; %s; look at %s on the node", l.detail, l.erasedDisks(), "/run/lifecycle/wipe/"+token)
+			return false, "", lifecycle.Internal.Errorf("the erasing stopped: %s; %s; look at %s on the node", l.detail, l.describeErasedDisks(), "/run/lifecycle/wipe/"+token)
 		case l.state == "absent" && l.boot != w.Machine.BootID:
 			return false, "", lifecycle.Unknown.Errorf("the node was rebooted while it was being erased")
 		case l.state != "absent" && !l.alive && dead:
@@ -217,7 +217,7 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 		return false, nil
 	}
 	token := WipeToken(ctx)
-	look, err := w.waitStatus(ctx, token)
+	look, err := w.waitForReliableStatus(ctx, token)
 	switch {
 	case err != nil:
 		return false, err
@@ -234,8 +234,8 @@ func (w Wiper) isWiped(ctx context.Context) (bool, error) {
 	return true, nil
 }
 
-// waitStatus retries until the node answers, because the wipe may continue after a connection broke. If the step had begun, the token must be missing in two consecutive polls, because the start command may still be in transit. Before the second poll, a new driver makes the node refuse the commands of earlier drivers, which could otherwise arrive after the run has ended.
-func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err error) {
+// waitForReliableStatus retries until the node answers, because the wipe may continue after a connection broke. If the step had begun, the token must be missing in two consecutive polls, because the start command may still be in transit. Before the second poll, a new driver makes the node refuse the commands of earlier drivers, which could otherwise arrive after the run has ended.
+func (w Wiper) waitForReliableStatus(ctx context.Context, token string) (l wipeStatus, err error) {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	absent, look := 0, w.statusPoller(token)
 	err = lifecycle.Wait(ctx, w.Machine.Node.Name+" to report the status of its wipe", w.Machine.PollInterval(), wipeTimeout, func(ctx context.Context) (bool, string, error) {
@@ -261,13 +261,13 @@ func (w Wiper) waitStatus(ctx context.Context, token string) (l wipeStatus, err 
 
 // areDisksBlank reports whether all selected disks are empty. That is the only evidence of the wipe on a node that was rebooted since planning, and so has lost the token.
 func (w Wiper) areDisksBlank(ctx context.Context) (bool, error) {
-	devices, _, err := List(ctx, w.Machine)
+	devices, _, err := ListBlockDevices(ctx, w.Machine)
 	if err != nil {
 		return false, err
 	}
 	blank := map[string]bool{}
 	for i := range devices {
-		if d, err := devices[i].Disk(); err == nil {
+		if d, err := devices[i].StableIdentity(); err == nil {
 			blank[d.ID] = devices[i].Signature == "" && len(devices[i].Children) == 0
 		}
 	}
@@ -292,8 +292,8 @@ type wipeStatus struct {
 	alive  bool
 }
 
-// erasedDisks lists the disks that were erased before the wipe stopped.
-func (l wipeStatus) erasedDisks() string {
+// describeErasedDisks lists the disks that were erased before the wipe stopped.
+func (l wipeStatus) describeErasedDisks() string {
 	if len(l.erased) == 0 {
 		return "no disk was erased"
 	}
@@ -326,7 +326,7 @@ func (w Wiper) statusPoller(token string) func(context.Context) (wipeStatus, err
 
 func (w Wiper) readStatus(ctx context.Context, token string) (wipeStatus, error) {
 	m := w.Machine
-	out, err := m.Run(ctx, machine.Command("ncn.wipe-status", token))
+	out, err := m.Run(ctx, machine.ScriptCommand("ncn.wipe-status", token))
 	if err != nil {
 		return wipeStatus{}, step.AsTemporary(err)
 	}

@@ -17,11 +17,11 @@ const PackagePath = "root/docs-csm-latest.noarch.rpm"
 // Missing is the advice for a cluster without the package.
 const Missing = "no master has /root/docs-csm-latest.noarch.rpm: put the package docs-csm there, or name it (docs)"
 
-// HasPackage reports whether the package can be copied from a master with these features.
-func HasPackage(f machine.Features) bool { return f.Has(machine.DocsRPM) }
+// HasDocsRPM reports whether the package can be copied from a master with these features.
+func HasDocsRPM(f machine.Features) bool { return f.Has(machine.DocsRPM) }
 
-// CopyStep installs the package of another master on a master that lacks docs-csm.
-func (i Installer) CopyStep(inventory lifecycle.Inventory) lifecycle.Step {
+// InstallFromMasterStep installs the package of another master on a master that lacks docs-csm.
+func (i Installer) InstallFromMasterStep(inventory lifecycle.Inventory) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "docs", Effect: lifecycle.Idempotent, Timeout: 30 * time.Minute,
 		Summary: "install docs-csm on " + i.Machine.Node.Name + ", from a master that has the package",
@@ -40,20 +40,20 @@ func (i Installer) EnsureInstalled(ctx context.Context, inventory lifecycle.Inve
 	if i.File != nil {
 		return i.installWithRetry(ctx)
 	}
-	rpm, from, err := i.fetchPackage(ctx, inventory)
+	rpm, from, err := i.fetchFromMasterOrBackup(ctx, inventory)
 	if err != nil {
 		return err
 	}
-	if i.File, err = parsePackage(bytes.NewReader(rpm)); err != nil {
+	if i.File, err = parseAndHashRPM(bytes.NewReader(rpm)); err != nil {
 		return lifecycle.Precondition.Errorf("the package docs-csm in /root of %s: %w; replace it", from, err)
 	}
 	i.copied = rpm
 	return i.installWithRetry(ctx)
 }
 
-// fetchPackage reads the package from a master, or else from the backup of a master that has lost it.
-func (i Installer) fetchPackage(ctx context.Context, inventory lifecycle.Inventory) (data []byte, from string, err error) {
-	source, err := i.Machine.FindMaster(ctx, inventory, HasPackage)
+// fetchFromMasterOrBackup reads the package from a master, or else from the backup of a master that has lost it.
+func (i Installer) fetchFromMasterOrBackup(ctx context.Context, inventory lifecycle.Inventory) (data []byte, from string, err error) {
+	source, err := i.Machine.FindMasterByFeatures(ctx, inventory, HasDocsRPM)
 	if source == nil && i.ReadSaved != nil {
 		data, unread := i.ReadSaved(ctx, PackagePath)
 		if !errors.Is(unread, lifecycle.NotFound) {
@@ -64,7 +64,7 @@ func (i Installer) fetchPackage(ctx context.Context, inventory lifecycle.Invento
 		return nil, "", cmp.Or(err, lifecycle.Precondition.Errorf("%s lacks docs-csm, and %s", i.Machine.Node.Name, Missing))
 	}
 	var rpm limitedBuffer
-	fetch := machine.Command("ncn.docs-fetch")
+	fetch := machine.ScriptCommand("ncn.docs-fetch")
 	fetch.Stdout = &rpm
 	_, err = source.Run(ctx, fetch)
 	return rpm.data, source.Node.Name, err

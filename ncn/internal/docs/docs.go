@@ -50,8 +50,8 @@ type Installer struct {
 	ReadSaved func(ctx context.Context, name string) ([]byte, error)
 }
 
-// Steps returns the step that installs the package, if one is named.
-func (i Installer) Steps() []lifecycle.Step {
+// InstallPackageSteps returns the step that installs the package, if one is named.
+func (i Installer) InstallPackageSteps() []lifecycle.Step {
 	docs := i.File
 	if docs == nil {
 		return nil
@@ -67,7 +67,7 @@ func (i Installer) Steps() []lifecycle.Step {
 			return i.isInstalled(ctx)
 		},
 		Precondition: func(context.Context) error {
-			now, err := Read(i.Path)
+			now, err := ReadRPMInfo(i.Path)
 			if err == nil && *now != *docs {
 				err = lifecycle.Precondition.Errorf(
 					"%s was replaced after the plan was made, and is now %s: make a new plan, or put %s back", i.Path, now.NEVRA, docs.NEVRA)
@@ -79,7 +79,7 @@ func (i Installer) Steps() []lifecycle.Step {
 }
 
 func (i Installer) isInstalled(ctx context.Context) (bool, error) {
-	out, err := i.Machine.Run(ctx, machine.Command("ncn.docs-status", i.File.Name, i.File.NEVRA))
+	out, err := i.Machine.Run(ctx, machine.ScriptCommand("ncn.docs-status", i.File.Name, i.File.NEVRA))
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "installed", err
 }
 
@@ -120,13 +120,13 @@ func (i Installer) tryInstall(ctx context.Context) (why string, err error) {
 		}
 	}
 	defer func() { _ = f.Close() }()
-	cmd := machine.Command("ncn.docs", i.File.Name, i.File.NEVRA, i.File.SHA256)
-	cmd.Stdin = fence.NewReader(ctx, f)
+	cmd := machine.ScriptCommand("ncn.docs", i.File.Name, i.File.NEVRA, i.File.SHA256)
+	cmd.Stdin = fence.ReaderWithLeaseCheck(ctx, f)
 	out, err := i.Machine.Run(ctx, cmd)
 	var exit *lifecycle.ExitError
 	switch {
 	case errors.As(err, &exit):
-		return lastLine(exit), nil
+		return lastStderrLine(exit), nil
 	case err != nil:
 		return "", err
 	case strings.TrimSpace(string(out.Stdout)) != "installed":
@@ -135,16 +135,16 @@ func (i Installer) tryInstall(ctx context.Context) (why string, err error) {
 	return "", nil
 }
 
-func lastLine(exit *lifecycle.ExitError) string {
+func lastStderrLine(exit *lifecycle.ExitError) string {
 	lines := strings.Split(strings.TrimSpace(exit.Stderr), "\n")
-	if last := printable.Line(lines[len(lines)-1], 500); last != "" {
+	if last := printable.SanitizeLine(lines[len(lines)-1], 500); last != "" {
 		return last
 	}
 	return fmt.Sprintf("exit status %d", exit.Status)
 }
 
-// Read returns the name and the hash of a package.
-func Read(path string) (*File, error) {
+// ReadRPMInfo returns the name and the hash of a package.
+func ReadRPMInfo(path string) (*File, error) {
 	fail := func(err error) (*File, error) {
 		return nil, lifecycle.Invalid.Errorf("the documentation package: %w; name an rpm package of this machine", err)
 	}
@@ -160,14 +160,14 @@ func Read(path string) (*File, error) {
 		return fail(err)
 	}
 	defer func() { _ = f.Close() }()
-	file, err := parsePackage(f)
+	file, err := parseAndHashRPM(f)
 	if err != nil {
 		return fail(fmt.Errorf("%s: %w", path, err))
 	}
 	return file, nil
 }
 
-func parsePackage(rpm io.Reader) (*File, error) {
+func parseAndHashRPM(rpm io.Reader) (*File, error) {
 	sum := sha256.New()
 	p, err := rpmfile.Read(bufio.NewReader(io.TeeReader(rpm, sum)))
 	if err != nil {

@@ -19,26 +19,28 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// BSS fences the boot script service.
-func BSS(api bss.API) bss.API { return fencedBSS{api} }
+// BSSWithLeaseCheck fences the boot script service.
+func BSSWithLeaseCheck(api bss.API) bss.API { return fencedBSS{api} }
 
-// Power fences the BMCs.
-func Power(c power.Controller) power.Controller { return fencedPower{c} }
+// PowerWithLeaseCheck fences the BMCs.
+func PowerWithLeaseCheck(c power.Controller) power.Controller { return fencedPower{c} }
 
-// Kube fences Kubernetes.
-func Kube(api kube.API) kube.API { return fencedKube{api} }
+// KubeWithLeaseCheck fences Kubernetes.
+func KubeWithLeaseCheck(api kube.API) kube.API { return fencedKube{api} }
 
-// Etcd fences the members of etcd.
-func Etcd(c etcd.Cluster) etcd.Cluster { return fencedEtcd{c} }
+// EtcdWithLeaseCheck fences the members of etcd.
+func EtcdWithLeaseCheck(c etcd.Cluster) etcd.Cluster { return fencedEtcd{c} }
 
-// CPS fences the content projection service.
-func CPS(p services.Projection) services.Projection { return fencedCPS{p} }
+// CPSWithLeaseCheck fences the content projection service.
+func CPSWithLeaseCheck(p services.Projection) services.Projection { return fencedCPS{p} }
 
-// Runner fences commands that do not check the driver's marker on the node themselves.
-func Runner(r lifecycle.Runner) lifecycle.Runner { return fencedRunner{r} }
+// RunnerWithLeaseCheck fences commands that do not check the driver's marker on the node themselves.
+func RunnerWithLeaseCheck(r lifecycle.Runner) lifecycle.Runner { return fencedRunner{r} }
 
-// NewReader fences a stream.
-func NewReader(ctx context.Context, r io.Reader) io.Reader { return &fencedReader{ctx: ctx, r: r} }
+// ReaderWithLeaseCheck fences a stream.
+func ReaderWithLeaseCheck(ctx context.Context, r io.Reader) io.Reader {
+	return &fencedReader{ctx: ctx, r: r}
+}
 
 type fencedBSS struct{ bss.API }
 
@@ -80,9 +82,9 @@ func (f fencedPower) SetBoot(ctx context.Context, b power.BMC, boot power.Boot) 
 	return f.Controller.SetBoot(ctx, b, boot)
 }
 
-// CheckPermitted implements [power.Permitter] where the controller does.
-func (f fencedPower) CheckPermitted(ctx context.Context, b power.BMC) error {
-	return power.CheckPermitted(ctx, f.Controller, b)
+// CheckWritePermitted implements [power.Permitter] where the controller does.
+func (f fencedPower) CheckWritePermitted(ctx context.Context, b power.BMC) error {
+	return power.CheckWritePermitted(ctx, f.Controller, b)
 }
 
 // SystemUUID implements [power.Identifier] where the controller does.
@@ -90,8 +92,8 @@ func (f fencedPower) SystemUUID(ctx context.Context, b power.BMC) (string, error
 	return power.SystemUUID(ctx, f.Controller, b)
 }
 
-// Store fences a backup store, and keeps the methods of a store that encrypts. Without them, archives would be stored unencrypted.
-func Store(s backup.Store) backup.Store {
+// StoreWithLeaseCheck fences a backup store, and keeps the methods of a store that encrypts. Without them, archives would be stored unencrypted.
+func StoreWithLeaseCheck(s backup.Store) backup.Store {
 	if sealer, ok := s.(backup.Sealer); ok {
 		return fencedSealer{fencedStore{s}, sealer}
 	}
@@ -109,7 +111,7 @@ func (f fencedStore) Put(ctx context.Context, key string, r io.Reader) error {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return err
 	}
-	return f.Store.Put(ctx, key, NewReader(ctx, r))
+	return f.Store.Put(ctx, key, ReaderWithLeaseCheck(ctx, r))
 }
 
 // fencedReader returns an error when its driver was replaced in the meantime. It checks at the end of the stream, so that an
@@ -182,10 +184,10 @@ func (f fencedKube) DeletePod(ctx context.Context, p kube.PodRef, grace *time.Du
 	return f.API.DeletePod(ctx, p, grace)
 }
 
-// Slots implements [kube.Limiter] where the API does.
-func (f fencedKube) Slots() chan struct{} {
+// EvictionSemaphore implements [kube.Limiter] where the API does.
+func (f fencedKube) EvictionSemaphore() chan struct{} {
 	if l, ok := f.API.(kube.Limiter); ok {
-		return l.Slots()
+		return l.EvictionSemaphore()
 	}
 	return nil
 }

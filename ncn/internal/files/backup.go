@@ -52,8 +52,8 @@ const M001 = "ncn-m001"
 // current.yaml is a relative link while encryption is on, and otherwise an absolute one.
 const EncryptionKeys = "etc/cray/kubernetes/encryption"
 
-// contentsOf returns the files to back up for a node's role, as in the lifecycle API and CSM's own scripts.
-func contentsOf(node lifecycle.Node) backupContents {
+// backupContentsForRole returns the files to back up for a node's role, as in the lifecycle API and CSM's own scripts.
+func backupContentsForRole(node lifecycle.Node) backupContents {
 	switch node.Role {
 	case lifecycle.Master:
 		c := backupContents{
@@ -77,18 +77,18 @@ func contentsOf(node lifecycle.Node) backupContents {
 		}
 	}
 	// Unknown role: accept the archives of all roles.
-	return backupContents{options: append(OptionsOf(lifecycle.Node{Role: lifecycle.Storage}), backup.AllowLinksTo("/"+EncryptionKeys))}
+	return backupContents{options: append(BackupOptionsForRole(lifecycle.Node{Role: lifecycle.Storage}), backup.AllowLinksTo("/"+EncryptionKeys))}
 }
 
-// OptionsOf returns the limits and required paths of the archives of a node's role.
-func OptionsOf(node lifecycle.Node) []backup.Option {
-	c := contentsOf(node)
+// BackupOptionsForRole returns the limits and required paths of the archives of a node's role.
+func BackupOptionsForRole(node lifecycle.Node) []backup.Option {
+	c := backupContentsForRole(node)
 	return append(c.options, backup.RequirePaths(c.required...))
 }
 
 // backupPaths returns the paths to back up, those of the role and the caller's, relative to /.
 func (f Backup) backupPaths() []string {
-	paths := contentsOf(f.Machine.Node).paths
+	paths := backupContentsForRole(f.Machine.Node).paths
 	for _, p := range f.Record.Paths {
 		if p = path.Join(".", strings.TrimLeft(p, "/")); !slices.Contains(paths, p) {
 			paths = append(paths, p)
@@ -107,7 +107,7 @@ func (f Backup) Verify(ctx context.Context) error {
 // IsComplete reports whether the backup exists, and can be read.
 func (f Backup) IsComplete(ctx context.Context) (bool, error) {
 	err := f.Verify(ctx)
-	if isUnusable(err) {
+	if isMissingOrDamaged(err) {
 		return false, nil
 	}
 	return err == nil, err
@@ -116,8 +116,8 @@ func (f Backup) IsComplete(ctx context.Context) (bool, error) {
 // staleAfter is the age at which the backup of a run is compared with the node again.
 const staleAfter = 10 * time.Minute
 
-// CheckSaved refuses a wipe unless the new backup and the source can be read (I4). If the run was interrupted since its backup, the node's files must be unchanged (I18). In an uninterrupted run they may change, so that a log file among them does not prevent the rebuild.
-func (f Backup) CheckSaved(ctx context.Context) error {
+// CheckReadableAndCurrent refuses a wipe unless the new backup and the source can be read (I4). If the run was interrupted since its backup, the node's files must be unchanged (I18). In an uninterrupted run they may change, so that a log file among them does not prevent the rebuild.
+func (f Backup) CheckReadableAndCurrent(ctx context.Context) error {
 	m, err := backup.Verify(ctx, f.Store, f.Prefix, f.Options...)
 	if err == nil && f.Source != f.Prefix && f.Source != None {
 		_, err = backup.Verify(ctx, f.Store, f.Source, f.Options...)
@@ -125,10 +125,10 @@ func (f Backup) CheckSaved(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	made := lifecycle.LastRecord(ctx, "backup")
 	isFresh := made.Epoch == now.Epoch && made.Outcome == lifecycle.OutcomeDone && time.Since(made.Time).Abs() < staleAfter
-	if err != nil || isFresh || isSealedUnread(m) || f.Machine.BootID == "" {
+	if err != nil || isFresh || isEncryptedAndUnread(m) || f.Machine.BootID == "" {
 		return err
 	}
-	unsaved, err := f.listUnsaved(ctx, m, f.backupPaths())
+	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
 	if err != nil && step.Succeeded(ctx, "wipe") { // only a boot can recover a wiped node that hangs
 		return ctx.Err()
 	}
@@ -138,8 +138,8 @@ func (f Backup) CheckSaved(ctx context.Context) error {
 	return err
 }
 
-// isSealedUnread reports whether a backup is sealed, and its content unknown.
-func isSealedUnread(m backup.Manifest) bool { return m.Sealed != nil && len(m.Entries) == 0 }
+// isEncryptedAndUnread reports whether a backup is sealed, and its content unknown.
+func isEncryptedAndUnread(m backup.Manifest) bool { return m.Sealed != nil && len(m.Entries) == 0 }
 
 // BackupStep makes the backup after the checks in before, and reads it back.
 func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
@@ -159,7 +159,7 @@ func (f Backup) BackupStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "backup", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup store. No disk is erased before this step has succeeded.",
-		Done: f.IsComplete, Precondition: step.All(check, step.All(before...)),
+		Done: f.IsComplete, Precondition: step.ChainChecks(check, step.ChainChecks(before...)),
 		Do: func(ctx context.Context) error {
 			paths := f.backupPaths()
 			if f.Machine.BootID == "" {
@@ -182,9 +182,9 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	if f.Record.Source != f.Prefix {
 		opts = append(slices.Clip(opts), backup.AllowMissing())
 	}
-	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.readFiles(ctx, paths, w) }
+	write := func(ctx context.Context, w io.Writer) ([]string, error) { return f.streamTarFromNode(ctx, paths, w) }
 	_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write, opts...)
-	if errors.Is(err, lifecycle.Precondition) && f.wasLeftIncomplete(ctx) {
+	if errors.Is(err, lifecycle.Precondition) && f.wasRestoredIncomplete(ctx) {
 		_, err = backup.Create(ctx, f.Store, f.Prefix, f.Info, write, append(slices.Clip(opts), backup.AllowMissing())...)
 	}
 	if err != nil {
@@ -193,32 +193,32 @@ func (f Backup) createAndVerify(ctx context.Context, paths []string) (err error)
 	return f.Verify(ctx)
 }
 
-// wasLeftIncomplete reports whether the caller has chosen files for the node that lack a required path. Such a choice must not prevent later backups. A storage node has no such choice.
-func (f Backup) wasLeftIncomplete(ctx context.Context) bool {
+// wasRestoredIncomplete reports whether the caller has chosen files for the node that lack a required path. Such a choice must not prevent later backups. A storage node has no such choice.
+func (f Backup) wasRestoredIncomplete(ctx context.Context) bool {
 	id, err := f.Machine.Inspect(ctx)
 	if err != nil || f.Machine.Node.Role == lifecycle.Storage {
 		return false
 	}
-	s, err := f.ReadState(ctx, id)
+	s, err := f.LocateNodeFiles(ctx, id)
 	restored := id.Mark.Source
-	return err == nil && (!s.OnNode || restored == Current || f.LacksRequired(ctx, restored) || f.LacksRequired(ctx, s.Source))
+	return err == nil && (!s.OnNode || restored == Current || f.LacksRequiredPaths(ctx, restored) || f.LacksRequiredPaths(ctx, s.Source))
 }
 
-// LacksRequired reports whether a source is known to lack a path that the node's role requires.
-func (f Backup) LacksRequired(ctx context.Context, source string) bool {
+// LacksRequiredPaths reports whether a source is known to lack a path that the node's role requires.
+func (f Backup) LacksRequiredPaths(ctx context.Context, source string) bool {
 	if source == "" || source == None {
 		return source == None
 	}
-	m, err := backup.Load(ctx, f.Store, source, f.Options...)
-	return err == nil && !isSealedUnread(m) && slices.ContainsFunc(contentsOf(f.Machine.Node).required, func(root string) bool {
+	m, err := backup.LoadManifest(ctx, f.Store, source, f.Options...)
+	return err == nil && !isEncryptedAndUnread(m) && slices.ContainsFunc(backupContentsForRole(f.Machine.Node).required, func(root string) bool {
 		return !slices.ContainsFunc(m.Entries, func(e backup.Entry) bool {
 			return e.Type != backup.Dir && strings.HasPrefix(e.Path+"/", root+"/")
 		})
 	})
 }
 
-// readFiles writes a tar archive of the node's files, and returns the paths that the node lacks.
-func (f Backup) readFiles(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
+// streamTarFromNode writes a tar archive of the node's files, and returns the paths that the node lacks.
+func (f Backup) streamTarFromNode(ctx context.Context, paths []string, w io.Writer) ([]string, error) {
 	if paths == nil {
 		return nil, tar.NewWriter(w).Close()
 	}
@@ -231,7 +231,7 @@ func (f Backup) readFiles(ctx context.Context, paths []string, w io.Writer) ([]s
 }
 
 func backupCommand(paths []string, w io.Writer) lifecycle.Command {
-	cmd := machine.Command("ncn.backup", machine.PrefixWithCount(paths)...)
+	cmd := machine.ScriptCommand("ncn.backup", machine.PrefixWithCount(paths)...)
 	cmd.Stdout = w
 	return cmd
 }

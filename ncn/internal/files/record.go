@@ -68,19 +68,19 @@ type State struct {
 	Overwrites bool
 }
 
-// IsUnfinished reports whether a node that answers still needs the last steps of a rebuild.
-func (s State) IsUnfinished() bool { return !s.OnNode || s.Stage == Returning }
+// IsRebuildUnfinished reports whether a node that answers still needs the last steps of a rebuild.
+func (s State) IsRebuildUnfinished() bool { return !s.OnNode || s.Stage == Returning }
 
-// Newest returns the prefix of the newest backup, or "".
-func (s State) Newest() string {
+// NewestBackupPrefix returns the prefix of the newest backup, or "".
+func (s State) NewestBackupPrefix() string {
 	if len(s.Backups) == 0 {
 		return ""
 	}
 	return s.Backups[0].Prefix
 }
 
-// Prefixes returns the prefixes of all backups, newest first.
-func (s State) Prefixes() (all []string) {
+// BackupPrefixes returns the prefixes of all backups, newest first.
+func (s State) BackupPrefixes() (all []string) {
 	for _, b := range s.Backups {
 		all = append(all, b.Prefix)
 	}
@@ -96,9 +96,9 @@ func NextBackupTime(all []backup.Summary, now time.Time) time.Time {
 	return now
 }
 
-// ReadState reads the newest record, and compares it with the node's answer. id is zero for a node
-// that does not answer. ReadState reads no archive: see [Backup.CheckSource].
-func (f Backup) ReadState(ctx context.Context, id machine.Identity) (s State, err error) {
+// LocateNodeFiles reads the newest record, and compares it with the node's answer. id is zero for a node
+// that does not answer. LocateNodeFiles reads no archive: see [Backup.DetectSourceAmbiguity].
+func (f Backup) LocateNodeFiles(ctx context.Context, id machine.Identity) (s State, err error) {
 	if s.Backups, err = backup.List(ctx, f.Store, f.Machine.Node.Name); err != nil {
 		return s, err
 	}
@@ -126,8 +126,8 @@ func (f Backup) ReadState(ctx context.Context, id machine.Identity) (s State, er
 
 func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *State) error {
 	for _, b := range s.Backups {
-		m, err := backup.Load(ctx, f.Store, b.Prefix, f.Options...)
-		if err != nil && !isUnusable(err) {
+		m, err := backup.LoadManifest(ctx, f.Store, b.Prefix, f.Options...)
+		if err != nil && !isMissingOrDamaged(err) {
 			return err
 		}
 		if err == nil && len(m.Meta) == 0 { // made with package backup alone
@@ -146,17 +146,17 @@ func (f Backup) readLatestRecord(ctx context.Context, id machine.Identity, s *St
 	return nil
 }
 
-func isUnusable(err error) bool {
+func isMissingOrDamaged(err error) bool {
 	return errors.Is(err, lifecycle.NotFound) || errors.Is(err, lifecycle.Precondition)
 }
 
-// CheckSource sets the ambiguities that only the archive and the node's files reveal: the source is damaged, or files have changed since the first boot of an installation that was never restored.
-func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
+// DetectSourceAmbiguity sets the ambiguities that only the archive and the node's files reveal: the source is damaged, or files have changed since the first boot of an installation that was never restored.
+func (f Backup) DetectSourceAmbiguity(ctx context.Context, s State) (State, error) {
 	if s.Ambiguity != "" || s.Source == None {
 		return s, nil
 	}
 	m, err := backup.Verify(ctx, f.Store, s.Source, f.Options...)
-	if isUnusable(err) || errors.Is(err, lifecycle.Invalid) {
+	if isMissingOrDamaged(err) || errors.Is(err, lifecycle.Invalid) {
 		s.Ambiguity = fmt.Sprintf("the backup %s with the node's files cannot be read (%v)", s.Source, err)
 		return s, nil
 	}
@@ -164,26 +164,26 @@ func (f Backup) CheckSource(ctx context.Context, s State) (State, error) {
 		return s, err
 	}
 	f.Record.Paths = slices.Concat(f.Record.Paths, s.Last.Paths)
-	unsaved, err := f.listUnsaved(ctx, m, f.backupPaths())
-	if len(unsaved) > 0 && s.Stage == Restoring && s.Last.Source == s.Source && s.Newest() != s.Source {
+	unsaved, err := f.listUnsavedChanges(ctx, m, f.backupPaths())
+	if len(unsaved) > 0 && s.Stage == Restoring && s.Last.Source == s.Source && s.NewestBackupPrefix() != s.Source {
 		// The interrupted restore has saved the files that it was going to replace.
-		if saved, unread := backup.Verify(ctx, f.Store, s.Newest(), f.Options...); unread == nil {
-			unsaved, err = f.listUnsaved(ctx, saved, unsaved)
+		if saved, unread := backup.Verify(ctx, f.Store, s.NewestBackupPrefix(), f.Options...); unread == nil {
+			unsaved, err = f.listUnsavedChanges(ctx, saved, unsaved)
 		}
 	}
 	if len(unsaved) > 0 {
 		s.Ambiguity = fmt.Sprintf("the node was installed after the backup %s and never restored, and /%s has changed since",
 			s.Source, unsaved[0])
-		s.Overwrites = len(overwrittenBy(m, unsaved)) > 0
+		s.Overwrites = len(filesOverwrittenByRestore(m, unsaved)) > 0
 	}
 	return s, err
 }
 
-// listUnsaved returns the files beneath roots that have changed since the node's first boot, and
+// listUnsavedChanges returns the files beneath roots that have changed since the node's first boot, and
 // that the backup lacks or has with other content.
-func (f Backup) listUnsaved(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
+func (f Backup) listUnsavedChanges(ctx context.Context, m backup.Manifest, roots []string) ([]string, error) {
 	var out strings.Builder // the output can exceed the limit of Result
-	cmd := machine.Command("ncn.changed-files", machine.PrefixWithCount(roots)...)
+	cmd := machine.ScriptCommand("ncn.changed-files", machine.PrefixWithCount(roots)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
 		return nil, err
@@ -204,8 +204,8 @@ func (f Backup) listUnsaved(ctx context.Context, m backup.Manifest, roots []stri
 	return slices.DeleteFunc(slices.Compact(changed), isSaved), err
 }
 
-// overwrittenBy returns those of the files that a restore of m would replace.
-func overwrittenBy(m backup.Manifest, names []string) []string {
+// filesOverwrittenByRestore returns those of the files that a restore of m would replace.
+func filesOverwrittenByRestore(m backup.Manifest, names []string) []string {
 	saved := expectedStats(m)
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return saved[name] == fileStat{} })
 }

@@ -24,7 +24,7 @@ import (
 // RestoreSteps put the files back, and activate the restored link of ncn-m001 to the site's network.
 func (f Backup) RestoreSteps() []lifecycle.Step {
 	steps := []lifecycle.Step{f.restoreStep()}
-	if f.Machine.Node.Name == M001 && f.hasArchive() {
+	if f.Machine.Node.Name == M001 && f.restoresFromArchive() {
 		steps = append(steps, lifecycle.Step{
 			ID: "site-network", Effect: lifecycle.Idempotent, Summary: "reconfigure lan0 of " + M001 + " (wicked ifreload)",
 			Help: "Run wicked ifreload lan0 on the node.",
@@ -36,11 +36,11 @@ func (f Backup) RestoreSteps() []lifecycle.Step {
 	return steps
 }
 
-func (f Backup) hasArchive() bool { return f.Source != None && f.Source != Current }
+func (f Backup) restoresFromArchive() bool { return f.Source != None && f.Source != Current }
 
 // ReadFile returns a file of the backup that the plan restores. name is relative to /.
 func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err error) {
-	if !f.hasArchive() {
+	if !f.restoresFromArchive() {
 		return nil, lifecycle.NotFound.Errorf("the plan restores no backup")
 	}
 	_, err = backup.Restore(ctx, f.Store, f.Source, func(_ context.Context, r io.Reader, _ backup.Manifest) error {
@@ -65,53 +65,53 @@ func (f Backup) ReadFile(ctx context.Context, name string) (data []byte, err err
 
 func (f Backup) restoreStep() lifecycle.Step {
 	summary := "restore the files of " + f.Source
-	if !f.hasArchive() {
+	if !f.restoresFromArchive() {
 		summary = "keep the files that " + f.Machine.Node.Name + " has"
 	}
 	return lifecycle.Step{
 		ID: "restore", Effect: lifecycle.Idempotent, Timeout: step.BackupTimeout, Summary: summary,
 		Help: "Check the backup and the node's file systems.",
-		Done: f.isRestored, Precondition: step.All(f.checkMayRestore, f.checkStillBlank),
+		Done: f.isRestored, Precondition: step.ChainChecks(f.checkMayRestore, f.checkUnchangedSinceInstall),
 		Do: func(ctx context.Context) error {
-			id, err := f.Machine.Identify(ctx)
+			id, err := f.Machine.ReadVerifiedIdentity(ctx)
 			if err == nil && id.Mark.Stage == "" {
 				var isKept bool
-				if isKept, err = f.hasKeptVolumes(ctx); isKept {
+				if isKept, err = f.hasSurvivingCephFiles(ctx); isKept {
 					lifecycle.SetStepMessage(ctx, "Ceph's files have survived the installation, and are kept")
 					kept := f
 					kept.Source = Current
-					return kept.writeStageMark(ctx, id, Returning)
+					return kept.markRestoreStageOnNode(ctx, id, Returning)
 				}
 			}
-			if err == nil && f.hasArchive() {
+			if err == nil && f.restoresFromArchive() {
 				err = f.restoreArchive(ctx, func(ctx context.Context, m backup.Manifest) error {
-					if err := f.saveReplaced(ctx, m); err != nil {
+					if err := f.backUpFilesToOverwrite(ctx, m); err != nil {
 						return err
 					}
-					return f.writeStageMark(ctx, id, Restoring)
+					return f.markRestoreStageOnNode(ctx, id, Restoring)
 				})
 			}
 			if err != nil {
 				return err
 			}
 			if f.Installs || id.Mark.Stage == Returning {
-				return f.writeStageMark(ctx, id, Returning)
+				return f.markRestoreStageOnNode(ctx, id, Returning)
 			}
-			return f.writeStageMark(ctx, id, Restored)
+			return f.markRestoreStageOnNode(ctx, id, Restored)
 		},
 	}
 }
 
-// mayKeepVolumes reports whether files that a storage node has kept take precedence over the backup.
-func (f Backup) mayKeepVolumes() bool {
-	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.hasArchive() && !f.HasExplicitSource
+// prefersSurvivingCephFiles reports whether files that a storage node has kept take precedence over the backup.
+func (f Backup) prefersSurvivingCephFiles() bool {
+	return f.Machine.Node.Role == lifecycle.Storage && f.Installs && f.restoresFromArchive() && !f.HasExplicitSource
 }
 
-// hasKeptVolumes reports whether a new installation has the files of Ceph's daemons already, because no
+// hasSurvivingCephFiles reports whether a new installation has the files of Ceph's daemons already, because no
 // wipe has removed their volumes. These files are newer than the backup, and a restore over them
 // would mix two databases of the monitor.
-func (f Backup) hasKeptVolumes(ctx context.Context) (bool, error) {
-	if !f.mayKeepVolumes() {
+func (f Backup) hasSurvivingCephFiles(ctx context.Context) (bool, error) {
+	if !f.prefersSurvivingCephFiles() {
 		return false, nil
 	}
 	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
@@ -126,9 +126,9 @@ func (f Backup) hasKeptVolumes(ctx context.Context) (bool, error) {
 	return len(now) > 0, err
 }
 
-func (f Backup) writeStageMark(ctx context.Context, id machine.Identity, stage string) error {
+func (f Backup) markRestoreStageOnNode(ctx context.Context, id machine.Identity, stage string) error {
 	if id.Mark.Stage == "" && f.Installs {
-		id.Mark.Image = boot.ImageOf(id.CmdLine)
+		id.Mark.Image = boot.ImageFromCmdline(id.CmdLine)
 	}
 	return f.Machine.RunScript(ctx, "ncn.mark-files", stage, cmp.Or(f.Source, id.Mark.Source), id.Mark.Image)
 }
@@ -140,15 +140,15 @@ func (f Backup) isRestored(ctx context.Context) (bool, error) {
 	}
 	id, err := f.Machine.Inspect(ctx)
 	isMarked := id.Mark.Stage != Restoring && (id.Mark.Stage != "" || !f.Installs)
-	if err != nil || !f.hasArchive() || f.mayKeepVolumes() && id.Mark.Source == Current {
+	if err != nil || !f.restoresFromArchive() || f.prefersSurvivingCephFiles() && id.Mark.Source == Current {
 		return err == nil && isMarked, err
 	}
 	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
-	if err != nil || isSealedUnread(m) || !isMarked {
+	if err != nil || isEncryptedAndUnread(m) || !isMarked {
 		return false, err
 	}
 	now, err := f.statPaths(ctx, manifestPaths(m))
-	return err == nil && firstMismatch(m, now) == "", err
+	return err == nil && firstPathDifferingFromManifest(m, now) == "", err
 }
 
 // restoreArchive restores the source backup. It calls before once the archive is verified and no directory conflicts with it.
@@ -161,9 +161,9 @@ func (f Backup) restoreArchive(ctx context.Context, before func(context.Context,
 		if err := before(ctx, m); err != nil {
 			return err
 		}
-		lifecycle.NotifyWaiting(ctx, "the files of "+f.Machine.Node.Name, summarizeChanges(m, had))
+		lifecycle.NotifyWaiting(ctx, "the files of "+f.Machine.Node.Name, summarizeRestoreChanges(m, had))
 		if err = f.unpackOnNode(ctx, tar, m); errors.Is(err, lifecycle.Unknown) { // I9
-			if now, unseen := f.statPaths(ctx, manifestPaths(m)); unseen == nil && firstMismatch(m, now) == "" {
+			if now, unseen := f.statPaths(ctx, manifestPaths(m)); unseen == nil && firstPathDifferingFromManifest(m, now) == "" {
 				return nil
 			}
 		}
@@ -173,17 +173,17 @@ func (f Backup) restoreArchive(ctx context.Context, before func(context.Context,
 		return err
 	}
 	now, err := f.statPaths(ctx, manifestPaths(m))
-	if path := firstMismatch(m, now); err == nil && path != "" {
+	if path := firstPathDifferingFromManifest(m, now); err == nil && path != "" {
 		return lifecycle.Internal.Errorf("after the restore, %s differs from the backup; check the node's file system", path)
 	}
 	return err
 }
 
-// saveReplaced backs up the changed files that a restore of m would replace (I18). Links are left
+// backUpFilesToOverwrite backs up the changed files that a restore of m would replace (I18). Links are left
 // out, because a backup refuses one that leads out of the archive.
-func (f Backup) saveReplaced(ctx context.Context, m backup.Manifest) error {
-	unsaved, err := f.listUnsaved(ctx, m, topPaths(m))
-	if unsaved = overwrittenBy(m, unsaved); err != nil || len(unsaved) == 0 {
+func (f Backup) backUpFilesToOverwrite(ctx context.Context, m backup.Manifest) error {
+	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
+	if unsaved = filesOverwrittenByRestore(m, unsaved); err != nil || len(unsaved) == 0 {
 		return err
 	}
 	now, err := f.statPaths(ctx, unsaved)
@@ -200,14 +200,14 @@ func (f Backup) saveReplaced(ctx context.Context, m backup.Manifest) error {
 	return f.createAndVerify(ctx, unsaved)
 }
 
-// topPaths returns the entries of a manifest that lie in no other entry.
-func topPaths(m backup.Manifest) []string {
+// topLevelManifestPaths returns the entries of a manifest that lie in no other entry.
+func topLevelManifestPaths(m backup.Manifest) []string {
 	all := expectedStats(m)
 	return slices.DeleteFunc(manifestPaths(m), func(name string) bool { return name == "." || all[path.Dir(name)] != fileStat{} })
 }
 
-// FinishStep records on the node that its rebuild is complete.
-func (f Backup) FinishStep() lifecycle.Step {
+// MarkRebuildCompleteStep records on the node that its rebuild is complete.
+func (f Backup) MarkRebuildCompleteStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "finish", Effect: lifecycle.Idempotent, Summary: "record on " + f.Machine.Node.Name + " that its rebuild is complete",
 		Help: "Check that /var/lib/lifecycle on the node can be written.",
@@ -215,41 +215,41 @@ func (f Backup) FinishStep() lifecycle.Step {
 			if lifecycle.InDryRun(ctx) && f.Installs {
 				return false, nil
 			}
-			id, err := f.Machine.Identify(ctx)
+			id, err := f.Machine.ReadVerifiedIdentity(ctx)
 			return err == nil && id.Mark.Stage != Returning, err
 		},
 		Do: func(ctx context.Context) error {
-			id, err := f.Machine.Identify(ctx)
+			id, err := f.Machine.ReadVerifiedIdentity(ctx)
 			if err != nil {
 				return err
 			}
-			return f.writeStageMark(ctx, id, Restored)
+			return f.markRestoreStageOnNode(ctx, id, Restored)
 		},
 	}
 }
 
 // checkMayRestore refuses another machine than the plan's, and a node on which Ceph runs.
 func (f Backup) checkMayRestore(ctx context.Context) error {
-	if id, err := f.Machine.Identify(ctx); err != nil || id.Ceph == "" || !f.hasArchive() {
+	if id, err := f.Machine.ReadVerifiedIdentity(ctx); err != nil || id.Ceph == "" || !f.restoresFromArchive() {
 		return err
 	}
 	return lifecycle.Precondition.Errorf("Ceph runs on the node, and its monitor could not start again after its files " +
 		"were replaced; stop Ceph there first (systemctl stop ceph.target)")
 }
 
-// checkStillBlank refuses the restore of a rebuild that is resumed long after its backup, if the restore would replace changed files: the node may have been put to use. After a short interruption, the changes are attributed to the configuration service, as in an uninterrupted run.
-func (f Backup) checkStillBlank(ctx context.Context) error {
+// checkUnchangedSinceInstall refuses the restore of a rebuild that is resumed long after its backup, if the restore would replace changed files: the node may have been put to use. After a short interruption, the changes are attributed to the configuration service, as in an uninterrupted run.
+func (f Backup) checkUnchangedSinceInstall(ctx context.Context) error {
 	now, _ := lifecycle.ExecutionFrom(ctx)
 	saved := lifecycle.LastRecord(ctx, "backup").Time
-	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.hasArchive() {
+	if !now.Resumed || saved.IsZero() || time.Since(saved) < 2*step.BootTimeout || !f.restoresFromArchive() {
 		return nil
 	}
 	m, err := backup.Verify(ctx, f.Store, f.Source, f.Options...)
 	if err != nil {
 		return err
 	}
-	unsaved, err := f.listUnsaved(ctx, m, topPaths(m))
-	if unsaved = overwrittenBy(m, unsaved); len(unsaved) > 0 {
+	unsaved, err := f.listUnsavedChanges(ctx, m, topLevelManifestPaths(m))
+	if unsaved = filesOverwrittenByRestore(m, unsaved); len(unsaved) > 0 {
 		return lifecycle.Precondition.Errorf("/%s has changed since the node was installed; make a new plan", unsaved[0])
 	}
 	return err
@@ -277,7 +277,7 @@ func manifestPaths(m backup.Manifest) []string {
 // statPaths reads the state of these paths on the node. Missing paths are left out.
 func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileStat, error) {
 	var out bytes.Buffer // the output can exceed the limit of Result
-	cmd := machine.Command("ncn.checksums", machine.PrefixWithCount(paths)...)
+	cmd := machine.ScriptCommand("ncn.checksums", machine.PrefixWithCount(paths)...)
 	cmd.Stdout = &out
 	if _, err := f.Machine.Run(ctx, cmd); err != nil {
 		return nil, err
@@ -293,8 +293,8 @@ func (f Backup) statPaths(ctx context.Context, paths []string) (map[string]fileS
 	return all, nil
 }
 
-// firstMismatch returns the first path that differs from the manifest, or "".
-func firstMismatch(m backup.Manifest, now map[string]fileStat) string {
+// firstPathDifferingFromManifest returns the first path that differs from the manifest, or "".
+func firstPathDifferingFromManifest(m backup.Manifest, now map[string]fileStat) string {
 	should := expectedStats(m)
 	for _, e := range m.Entries {
 		if now[e.Path] != should[e.Path] {
@@ -334,21 +334,21 @@ func (f Backup) checkNoDirectoryConflict(m backup.Manifest, had map[string]fileS
 	return nil
 }
 
-// summarizeChanges describes how many files a restore adds and replaces.
-func summarizeChanges(m backup.Manifest, had map[string]fileStat) string {
+// summarizeRestoreChanges describes how many files a restore adds and replaces.
+func summarizeRestoreChanges(m backup.Manifest, had map[string]fileStat) string {
 	sums := map[string]string{}
 	for path, f := range had {
 		sums[path] = f.sum
 	}
 	n := map[backup.Effect]int{}
-	for _, c := range backup.RestoreChanges(m, sums) {
+	for _, c := range backup.PredictRestoreChanges(m, sums) {
 		n[c.Effect]++
 	}
 	return fmt.Sprintf("added: %d, replaced: %d, the same: %d", n[backup.Added], n[backup.Replaced], n[backup.Unchanged])
 }
 
 func restoreCommand(args []string, tar io.Reader) lifecycle.Command {
-	cmd := machine.Command("ncn.restore", args...)
+	cmd := machine.ScriptCommand("ncn.restore", args...)
 	cmd.Stdin = tar
 	return cmd
 }

@@ -237,7 +237,7 @@ func newRestoreFixture(t *testing.T, box toolbox) *restoreFixture {
 	r := &restoreFixture{tree: tr, box: box, was: was}
 	r.backup = Backup{
 		Machine: machine.Machine{Node: node, Exec: r.newRunner(0)}, Store: dirstore.New(dirstore.Config{Dir: t.TempDir()}), Prefix: prefix,
-		Options: append(OptionsOf(node), backup.AllowLinksTo(tr.pathOf("ssh"))),
+		Options: append(BackupOptionsForRole(node), backup.AllowLinksTo(tr.pathOf("ssh"))),
 	}
 	r.backUp(t)
 
@@ -514,7 +514,7 @@ func TestBackupOfPathWithBackslash(t *testing.T) {
 		var out bytes.Buffer
 		_, err := shellRunner{box.shell, box.path, 0, 0}.Run(t.Context(), lifecycle.Node{}, backupCommand([]string{file[1:]}, &out))
 		require.NoError(t, err, box.name)
-		entries, err := backup.Check(t.Context(), &out)
+		entries, err := backup.ValidateTar(t.Context(), &out)
 		require.NoError(t, err, box.name)
 		require.Len(t, entries, 1, box.name)
 		require.Equal(t, file[1:], entries[0].Path, box.name)

@@ -25,7 +25,7 @@ const unpackName = ".lifecycle-restore-"
 // unpackOnNode sends the files of an archive to the node. No file on the node changes before files was read to its end without an
 // error, which proves that the archive agrees with the manifest.
 func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Manifest) error {
-	there, err := f.statPaths(ctx, listDirectories(m))
+	there, err := f.statPaths(ctx, manifestDirsAndParents(m))
 	if err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	r, sent := io.Pipe()
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		sent.CloseWithError(guard.Call("the packing", func() error { return u.writeArchive(sent, fence.NewReader(ctx, files)) }))
+		sent.CloseWithError(guard.Call("the packing", func() error { return u.writeArchive(sent, fence.ReaderWithLeaseCheck(ctx, files)) }))
 	})
 	defer wg.Wait()
 	defer func() { _ = r.Close() }()
@@ -41,9 +41,9 @@ func (f Backup) unpackOnNode(ctx context.Context, files io.Reader, m backup.Mani
 	return err
 }
 
-// listDirectories returns the directories in a manifest, and their parents. The parents end in "/.", so that a symbolic link to a
+// manifestDirsAndParents returns the directories in a manifest, and their parents. The parents end in "/.", so that a symbolic link to a
 // directory counts as a directory.
-func listDirectories(m backup.Manifest) []string {
+func manifestDirsAndParents(m backup.Manifest) []string {
 	var all []string
 	listed := map[string]bool{".": true}
 	for _, e := range m.Entries {
@@ -77,7 +77,7 @@ func newUnpackPlan(m backup.Manifest, there map[string]fileStat) *unpackPlan {
 	u := &unpackPlan{name: unpackName + rand.Text(), stay: []string{"."}, at: map[string]string{}}
 	stays := map[string]bool{".": true}
 	unlisted := map[string]bool{}
-	dirs := listDirectories(m)
+	dirs := manifestDirsAndParents(m)
 	slices.Sort(dirs) // a directory comes before what is in it
 	for _, dir := range dirs {
 		name, above := strings.CutSuffix(dir, "/.")
@@ -91,7 +91,7 @@ func newUnpackPlan(m backup.Manifest, there map[string]fileStat) *unpackPlan {
 	done := map[string]bool{}
 	for _, e := range m.Entries {
 		if stays[e.Path] {
-			narrow, rest := permissionSteps(e, there[e.Path])
+			narrow, rest := chmodAndChownSteps(e, there[e.Path])
 			u.steps, last = append(u.steps, narrow...), append(last, rest...)
 			continue
 		}
@@ -126,9 +126,9 @@ func newUnpackPlan(m backup.Manifest, there map[string]fileStat) *unpackPlan {
 	return u
 }
 
-// permissionSteps returns the steps that set the mode and owner of a directory. The steps in narrow only remove permissions, and run
+// chmodAndChownSteps returns the steps that set the mode and owner of a directory. The steps in narrow only remove permissions, and run
 // before files are moved into the directory, so that the directory never has more permissions than before or afterwards.
-func permissionSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
+func chmodAndChownSteps(e backup.Entry, has fileStat) (narrow, rest []string) {
 	var mode, uid, gid int
 	_, _ = fmt.Sscanf(has.modeAndOwner, "%x:%d:%d", &mode, &uid, &gid)
 	mode &= 0o7777

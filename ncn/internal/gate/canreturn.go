@@ -39,12 +39,12 @@ type NetworkBoot struct {
 	HasBootSource func(ctx context.Context, node lifecycle.Node, what string) (bool, error)
 }
 
-// CanReturn refuses a boot that cannot succeed (I16), and changes nothing. No check depends on the
-// health of the node itself. [CheckBMC] and [TryBootOverride] check the node's BMC.
+// CheckCanNetworkBoot refuses a boot that cannot succeed (I16), and changes nothing. No check depends on the
+// health of the node itself. [CheckBMCUsable] and [TryBootOverride] check the node's BMC.
 //
 // Errors: Precondition, and Unavailable for a service that may come back by itself.
-func CanReturn(ctx context.Context, b NetworkBoot) error {
-	checks := []func(context.Context) error{b.checkEncryption, b.checkBalancer, b.CheckImage, b.checkSourceNodes, b.checkPods}
+func CheckCanNetworkBoot(ctx context.Context, b NetworkBoot) error {
+	checks := []func(context.Context) error{b.checkImageSupportsEncryption, b.checkOtherS3Balancer, b.CheckImage, b.checkFirstBootFileSources, b.checkBootServicePodsReady}
 	for _, check := range checks {
 		if err := check(ctx); err != nil {
 			return err
@@ -53,7 +53,7 @@ func CanReturn(ctx context.Context, b NetworkBoot) error {
 	return nil
 }
 
-func newReturnError(kind lifecycle.Kind, format string, args ...any) error {
+func newCanReturnError(kind lifecycle.Kind, format string, args ...any) error {
 	return lifecycle.OpErrorf(kind, "ncn.CanReturn", format, args...)
 }
 
@@ -81,7 +81,7 @@ func (b NetworkBoot) CheckImage(ctx context.Context) error {
 		files = append(files, root)
 	}
 	if slices.Contains(files, "") {
-		return newReturnError(lifecycle.Precondition, "BSS lacks the kernel, initrd or metal.server: %s", setAnotherImage)
+		return newCanReturnError(lifecycle.Precondition, "BSS lacks the kernel, initrd or metal.server: %s", setAnotherImage)
 	}
 	var urls, images []string
 	for _, file := range files {
@@ -89,24 +89,24 @@ func (b NetworkBoot) CheckImage(ctx context.Context) error {
 		urls, images = append(urls, url), append(images, path.Dir(strings.TrimPrefix(url, s3)))
 	}
 	for _, image := range slices.Compact(images) {
-		if err := b.checkImageRecord(ctx, image); err != nil {
+		if err := b.checkImageExistsForRole(ctx, image); err != nil {
 			return err
 		}
 	}
-	statuses, err := b.requestFiles(ctx, urls)
+	statuses, err := b.probeImageURLs(ctx, urls)
 	for i, status := range statuses {
 		private := status == "403" && strings.HasPrefix(files[i], "s3://") // BSS signs the address for the node
 		if status != "200" && !private {
 			file, _, _ := strings.Cut(files[i], "?")
-			return newReturnError(lifecycle.Precondition, "the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
+			return newCanReturnError(lifecycle.Precondition, "the image file %s cannot be loaded (HTTP status %s): upload it, or %s",
 				file, status, setAnotherImage)
 		}
 	}
 	return err
 }
 
-// requestFiles asks up to three nodes that answer, because a failure may be the fault of one node.
-func (b NetworkBoot) requestFiles(ctx context.Context, urls []string) ([]string, error) {
+// probeImageURLs asks up to three nodes that answer, because a failure may be the fault of one node.
+func (b NetworkBoot) probeImageURLs(ctx context.Context, urls []string) ([]string, error) {
 	var why error
 	asked := 0
 	nodes := b.otherNodes()
@@ -132,7 +132,7 @@ func (b NetworkBoot) requestFiles(ctx context.Context, urls []string) ([]string,
 	if asked == 0 && b.Down { // no other node answers, so this one must boot first
 		return nil, ctx.Err()
 	}
-	return nil, cmp.Or(ctx.Err(), newReturnError(lifecycle.Unavailable,
+	return nil, cmp.Or(ctx.Err(), newCanReturnError(lifecycle.Unavailable,
 		"the S3 address does not serve the image (%s): check haproxy, keepalived and Ceph on the storage nodes", why.Error()))
 }
 
@@ -140,9 +140,9 @@ func (b NetworkBoot) otherNodes() []lifecycle.Node {
 	return slices.DeleteFunc(slices.Clone(b.Nodes), func(n lifecycle.Node) bool { return n.Name == b.Node.Name })
 }
 
-// checkImageRecord looks an image up in IMS, and checks its role. CSM's images have the role in their
+// checkImageExistsForRole looks an image up in IMS, and checks its role. CSM's images have the role in their
 // path or name. Any other image has the role of the nodes that are set to boot it.
-func (b NetworkBoot) checkImageRecord(ctx context.Context, image string) (err error) {
+func (b NetworkBoot) checkImageExistsForRole(ctx context.Context, image string) (err error) {
 	name := image
 	if dir, id := path.Split(image); dir == "boot-images/" {
 		name, err = b.ImageName(ctx, id)
@@ -152,16 +152,16 @@ func (b NetworkBoot) checkImageRecord(ctx context.Context, image string) (err er
 	forKube := strings.Contains(name, "/k8s/") || strings.Contains(name, "kubernetes")
 	switch {
 	case errors.Is(err, lifecycle.NotFound):
-		return newReturnError(lifecycle.Precondition, "IMS has no image %s: upload it, or %s", image, setAnotherImage)
+		return newCanReturnError(lifecycle.Precondition, "IMS has no image %s: upload it, or %s", image, setAnotherImage)
 	case err != nil || !b.Installs:
 		return err
-	case strings.HasPrefix(image, "boot-images/") && name == image && !b.isRunning(ctx, image):
-		return newReturnError(lifecycle.Precondition,
+	case strings.HasPrefix(image, "boot-images/") && name == image && !b.anyNodeRunsImage(ctx, image):
+		return newCanReturnError(lifecycle.Precondition,
 			"no node runs the private image %s, so nothing shows that it exists: register it in IMS (ncn-ims-image-upload.sh), and give its ID", image)
 	case foreignImage.MatchString(name):
-		return newReturnError(lifecycle.Precondition, "the image %s is not for a management node: %s", name, setAnotherImage)
+		return newCanReturnError(lifecycle.Precondition, "the image %s is not for a management node: %s", name, setAnotherImage)
 	case forStorage != forKube && forStorage != storage:
-		return newReturnError(lifecycle.Precondition, "the image %s is not for a %s node: %s", name, b.Node.Role, setAnotherImage)
+		return newCanReturnError(lifecycle.Precondition, "the image %s is not for a %s node: %s", name, b.Node.Role, setAnotherImage)
 	case forStorage != forKube:
 		return nil
 	}
@@ -174,7 +174,7 @@ func (b NetworkBoot) checkImageRecord(ctx context.Context, image string) (err er
 			return err
 		}
 		if strings.Contains(e.Params, "/"+image+"/") {
-			return newReturnError(lifecycle.Precondition, "the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
+			return newCanReturnError(lifecycle.Precondition, "the %s node %s is set to boot %s, so that image is not for a %s node: %s for one of them",
 				n.Role, n.Name, image, b.Node.Role, setAnotherImage)
 		}
 	}
@@ -184,28 +184,28 @@ func (b NetworkBoot) checkImageRecord(ctx context.Context, image string) (err er
 // foreignImage matches the names of CSM's images for compute and login nodes, and for Arm.
 var foreignImage = regexp.MustCompile(`\b(compute|uan|barebones|aarch64)\b`)
 
-func (b NetworkBoot) isRunning(ctx context.Context, image string) bool {
+func (b NetworkBoot) anyNodeRunsImage(ctx context.Context, image string) bool {
 	return slices.ContainsFunc(b.Nodes, func(n lifecycle.Node) bool {
 		root, _ := b.RunningImage(ctx, n)
 		return strings.HasPrefix(root, image+"/")
 	})
 }
 
-// checkEncryption refuses a master of CSM 1.3 whose secrets are encrypted, because its cloud-init would
+// checkImageSupportsEncryption refuses a master of CSM 1.3 whose secrets are encrypted, because its cloud-init would
 // not finish (docs-csm 1.3, operations/kubernetes/encryption/README.md). An ID does not tell the release.
-func (b NetworkBoot) checkEncryption(ctx context.Context) error {
+func (b NetworkBoot) checkImageSupportsEncryption(ctx context.Context) error {
 	if !b.Installs || b.Down || b.Node.Role != lifecycle.Master || !strings.HasPrefix(b.Entry.Kernel, "s3://boot-images/k8s/") {
 		return nil
 	}
 	encrypted, err := b.HasBootSource(ctx, b.Node, "encryption-keys")
 	if encrypted {
-		return newReturnError(lifecycle.Precondition, "an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first")
+		return newCanReturnError(lifecycle.Precondition, "an image of CSM 1.3 does not boot while secrets are encrypted: turn the encryption off first")
 	}
 	return err
 }
 
-// checkBalancer refuses a storage node that would take the S3 address down with it.
-func (b NetworkBoot) checkBalancer(ctx context.Context) error {
+// checkOtherS3Balancer refuses a storage node that would take the S3 address down with it.
+func (b NetworkBoot) checkOtherS3Balancer(ctx context.Context) error {
 	if b.Node.Role != lifecycle.Storage {
 		return nil
 	}
@@ -217,13 +217,13 @@ func (b NetworkBoot) checkBalancer(ctx context.Context) error {
 			return nil
 		}
 	}
-	return cmp.Or(ctx.Err(), newReturnError(lifecycle.Precondition,
+	return cmp.Or(ctx.Err(), newCanReturnError(lifecycle.Precondition,
 		"no other storage node serves the S3 address, from which the node boots: start haproxy and keepalived on one (operation post-rebuild)"))
 }
 
-// checkSourceNodes checks the nodes from which a new master or worker copies files (node-images,
+// checkFirstBootFileSources checks the nodes from which a new master or worker copies files (node-images,
 // kubernetes-cloudinit.sh and metal/lib.sh). The first master is replaced before its own rebuild.
-func (b NetworkBoot) checkSourceNodes(ctx context.Context) error {
+func (b NetworkBoot) checkFirstBootFileSources(ctx context.Context) error {
 	if !b.Installs || b.Node.Role == lifecycle.Storage {
 		return nil
 	}
@@ -231,7 +231,7 @@ func (b NetworkBoot) checkSourceNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	first, _ := bss.GetMeta(global, "first-master-hostname")
+	first, _ := bss.GetMetaData(global, "first-master-hostname")
 	sources := map[string]string{fmt.Sprint(first): machine.AdminConf, "ncn-s001": machine.CephConf}
 	if strings.HasPrefix(b.Entry.Kernel, "s3://boot-images/") { // later images also wait for this master
 		sources["ncn-m002"] = machine.AdminConf
@@ -247,17 +247,17 @@ func (b NetworkBoot) checkSourceNodes(ctx context.Context) error {
 			why = "does not answer (" + err.Error() + ")"
 		}
 		if !ok {
-			return cmp.Or(ctx.Err(), newReturnError(lifecycle.Precondition,
+			return cmp.Or(ctx.Err(), newCanReturnError(lifecycle.Precondition,
 				"a first boot copies files from %s, which %s: bring that node back first", n.Name, why))
 		}
 	}
 	return nil
 }
 
-// checkPods requires a ready pod of each service that the boot needs, if the cluster has that service
+// checkBootServicePodsReady requires a ready pod of each service that the boot needs, if the cluster has that service
 // (docs-csm: move-critical-singleton-pods.yaml, drain-worker.yaml). A pod on the node itself counts
 // until the drain has moved it.
-func (b NetworkBoot) checkPods(ctx context.Context) error {
+func (b NetworkBoot) checkBootServicePodsReady(ctx context.Context) error {
 	if b.Kube == nil {
 		return nil
 	}
@@ -281,7 +281,7 @@ func (b NetworkBoot) checkPods(ctx context.Context) error {
 		}
 		for service := range strings.SplitSeq(s.values, ",") {
 			if ok, exists := serves[service]; exists && !ok {
-				return newReturnError(lifecycle.Unavailable,
+				return newCanReturnError(lifecycle.Unavailable,
 					"a network boot needs %s, which has no ready pod: see kubectl get pods -n %s", service, s.namespace)
 			}
 		}
@@ -291,18 +291,18 @@ func (b NetworkBoot) checkPods(ctx context.Context) error {
 
 const unusableBMC = "the BMC cannot be used, but is needed to restart the node after the erasing: %w"
 
-// CheckBMC refuses a BMC that rejects the login, has no boot override, or reports a running machine
-// as off. CheckBMC only reads.
-func CheckBMC(ctx context.Context, ctl power.Controller, bmc power.BMC, running bool) error {
+// CheckBMCUsable refuses a BMC that rejects the login, has no boot override, or reports a running machine
+// as off. CheckBMCUsable only reads.
+func CheckBMCUsable(ctx context.Context, ctl power.Controller, bmc power.BMC, running bool) error {
 	state, err := ctl.State(ctx, bmc)
 	if err == nil {
-		_, err = ctl.Boot(ctx, bmc)
+		_, err = ctl.BootOverride(ctx, bmc)
 	}
 	switch {
 	case err != nil:
 		return fmt.Errorf(unusableBMC, err)
 	case running && state != power.On:
-		return newReturnError(lifecycle.Precondition,
+		return newCanReturnError(lifecycle.Precondition,
 			"the BMC at %s reports that the machine is off: correct the BMC address in the inventory, or check whether the node has just lost power", bmc.Host)
 	}
 	return nil
@@ -312,7 +312,7 @@ func CheckBMC(ctx context.Context, ctl power.Controller, bmc power.BMC, running 
 // Power commands need the same privilege: Operator in IPMI, ConfigureComponents in Redfish.
 func TryBootOverride(ctx context.Context, ctl power.Controller, bmc power.BMC, opts ...power.Option) error {
 	pxe := power.Boot{Device: power.PXE, EFI: true}
-	earlier, err := ctl.Boot(ctx, bmc)
+	earlier, err := ctl.BootOverride(ctx, bmc)
 	if err != nil {
 		return fmt.Errorf(unusableBMC, err)
 	}
@@ -332,7 +332,7 @@ func TryBootOverride(ctx context.Context, ctl power.Controller, bmc power.BMC, o
 
 // ClearBootOverride removes the override that an interrupted [TryBootOverride] has left.
 func ClearBootOverride(ctx context.Context, ctl power.Controller, bmc power.BMC) error {
-	left, err := ctl.Boot(ctx, bmc)
+	left, err := ctl.BootOverride(ctx, bmc)
 	if err != nil || left.Device != power.PXE || left.Persistent {
 		return err
 	}

@@ -79,29 +79,29 @@ func newTemporaryBlocker(format string, args ...any) error {
 	return &Blocker{Reason: fmt.Sprintf(format, args...), Temporary: true}
 }
 
-// IsTemporary reports whether err is a temporary [Blocker].
-func IsTemporary(err error) bool {
+// IsTemporaryBlocker reports whether err is a temporary [Blocker].
+func IsTemporaryBlocker(err error) bool {
 	var b *Blocker
 	return errors.As(err, &b) && b.Temporary
 }
 
-// Wait calls check until it returns nil, or an error that is not temporary. The Timeout error names
+// WaitUntilUnblocked calls check until it returns nil, or an error that is not temporary. The Timeout error names
 // the last blocker.
-func (c Cluster) Wait(ctx context.Context, what string, timeout time.Duration, check func(context.Context) error) error {
+func (c Cluster) WaitUntilUnblocked(ctx context.Context, what string, timeout time.Duration, check func(context.Context) error) error {
 	return lifecycle.Wait(ctx, what, c.PollInterval, timeout, func(ctx context.Context) (bool, string, error) {
 		err := check(ctx)
-		if IsTemporary(err) && c.Interruptible {
+		if IsTemporaryBlocker(err) && c.Interruptible {
 			return false, err.Error(), lifecycle.SafePoint(ctx)
 		}
-		if IsTemporary(err) {
+		if IsTemporaryBlocker(err) {
 			return false, err.Error(), nil
 		}
 		return err == nil, "", err
 	})
 }
 
-// listPeers returns the other nodes of the node's role.
-func (c Cluster) listPeers(ctx context.Context, node lifecycle.Node) ([]lifecycle.Node, error) {
+// listSameRolePeers returns the other nodes of the node's role.
+func (c Cluster) listSameRolePeers(ctx context.Context, node lifecycle.Node) ([]lifecycle.Node, error) {
 	all, err := c.Inventory.Nodes(ctx)
 	var peers []lifecycle.Node
 	for _, n := range all {

@@ -27,8 +27,8 @@ func (c Cluster) probeNode(ctx context.Context, node lifecycle.Node) (m Machine,
 	return m, ""
 }
 
-// findOutage returns the reason why a master or worker is out of service, or "". A Node stays Ready for 40 to 50 s after its shutdown (node-monitor-grace-period), so the machine is asked too.
-func (c Cluster) findOutage(ctx context.Context, node lifecycle.Node, n kube.Node) string {
+// whyOutOfService returns the reason why a master or worker is out of service, or "". A Node stays Ready for 40 to 50 s after its shutdown (node-monitor-grace-period), so the machine is asked too.
+func (c Cluster) whyOutOfService(ctx context.Context, node lifecycle.Node, n kube.Node) string {
 	switch ready, why := n.Ready(); {
 	case n.Name == "":
 		return "not in Kubernetes"
@@ -50,32 +50,32 @@ func (c Cluster) findOutage(ctx context.Context, node lifecycle.Node, n kube.Nod
 
 const staleKubelet = "the kubelet has not reported since the boot"
 
-// CheckInService returns a [Blocker] unless a master is in service, and healthy in etcd.
-func (c Cluster) CheckInService(ctx context.Context, master lifecycle.Node) error {
+// CheckMasterInService returns a [Blocker] unless a master is in service, and healthy in etcd.
+func (c Cluster) CheckMasterInService(ctx context.Context, master lifecycle.Node) error {
 	n, err := c.Kube.Node(ctx, master.Name)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return err
 	}
-	if why := c.findOutage(ctx, master, n); why != "" {
+	if why := c.whyOutOfService(ctx, master, n); why != "" {
 		return newBlocker("the master %s is not in service (%s)", master.Name, why)
 	}
-	return c.checkMember(ctx, master, n)
+	return c.checkEtcdMemberHealthy(ctx, master, n)
 }
 
-// checkMember requires a healthy member of etcd on the master.
-func (c Cluster) checkMember(ctx context.Context, master lifecycle.Node, n kube.Node) error {
-	members, err := c.listMembers(ctx, []lifecycle.Node{master}, map[string]kube.Node{n.Name: n})
-	if m := findMember(members, master.Name); err == nil && !m.Healthy {
+// checkEtcdMemberHealthy requires a healthy member of etcd on the master.
+func (c Cluster) checkEtcdMemberHealthy(ctx context.Context, master lifecycle.Node, n kube.Node) error {
+	members, err := c.listEtcdMembers(ctx, []lifecycle.Node{master}, map[string]kube.Node{n.Name: n})
+	if m := findEtcdMember(members, master.Name); err == nil && !m.Healthy {
 		return newTemporaryBlocker("%s is not healthy in etcd: %s", master.Name, m.Reason)
 	}
 	return err
 }
 
-// listMembers returns the members of etcd. Without Cluster.Etcd, each master and each other Node of
+// listEtcdMembers returns the members of etcd. Without Cluster.Etcd, each master and each other Node of
 // the control plane stands for a member, or only those with the role etcd, if any. Such a member is healthy while the Node and the static pods
 // of its control plane are ready (kubeadm labels them tier=control-plane), and while the systemd
 // unit of etcd runs, if the node has one.
-func (c Cluster) listMembers(ctx context.Context, masters []lifecycle.Node, nodes map[string]kube.Node) ([]etcd.Member, error) {
+func (c Cluster) listEtcdMembers(ctx context.Context, masters []lifecycle.Node, nodes map[string]kube.Node) ([]etcd.Member, error) {
 	if c.Etcd != nil {
 		return c.Etcd.Members(ctx)
 	}
@@ -110,18 +110,18 @@ func (c Cluster) listMembers(ctx context.Context, masters []lifecycle.Node, node
 	return members, nil
 }
 
-// findMember returns the started member of that name, or an unhealthy one without a name.
-func findMember(members []etcd.Member, name string) etcd.Member {
+// findEtcdMember returns the started member of that name, or an unhealthy one without a name.
+func findEtcdMember(members []etcd.Member, name string) etcd.Member {
 	if at := slices.IndexFunc(members, func(m etcd.Member) bool { return m.Name == name }); at >= 0 {
 		return members[at]
 	}
 	return etcd.Member{Reason: "no started member has its name"}
 }
 
-// checkSameNode refuses a master or worker whose machine is not the one behind its Node. A drain of
+// checkMachineMatchesKubeNode refuses a master or worker whose machine is not the one behind its Node. A drain of
 // that Node would leave the machine's pods running. A machine that does not answer, or is wiped,
 // runs no pods.
-func (c Cluster) checkSameNode(ctx context.Context, node lifecycle.Node) error {
+func (c Cluster) checkMachineMatchesKubeNode(ctx context.Context, node lifecycle.Node) error {
 	if c.Inspect == nil || node.Role == lifecycle.Storage {
 		return nil
 	}
@@ -147,12 +147,12 @@ func (c Cluster) checkSameNode(ctx context.Context, node lifecycle.Node) error {
 	if ready, _ := own.Ready(); ready {
 		return newTemporaryBlocker("%s; if that lasts, the address or the kubeconfig is wrong", staleKubelet)
 	}
-	return c.checkSameCluster(ctx, all)
+	return c.checkKubeMatchesInventory(ctx, all)
 }
 
-// checkSameCluster requires that one machine of the inventory is behind one of the Nodes. Otherwise a
+// checkKubeMatchesInventory requires that one machine of the inventory is behind one of the Nodes. Otherwise a
 // missing or silent Node proves nothing. Without any ready Node, no pod can be drained either.
-func (c Cluster) checkSameCluster(ctx context.Context, all []kube.Node) error {
+func (c Cluster) checkKubeMatchesInventory(ctx context.Context, all []kube.Node) error {
 	ready := slices.DeleteFunc(slices.Clone(all), func(n kube.Node) bool { ok, _ := n.Ready(); return !ok })
 	asked := 0
 	for _, n := range ready {
@@ -176,5 +176,5 @@ func (c Cluster) checkSameCluster(ctx context.Context, all []kube.Node) error {
 	return newTemporaryBlocker("no Node in Kubernetes matches this machine or any other machine of the inventory; check the kubeconfig")
 }
 
-// maxWitnesses is the number of other nodes that checkSameCluster tries.
+// maxWitnesses is the number of other nodes that checkKubeMatchesInventory tries.
 const maxWitnesses = 10

@@ -11,42 +11,42 @@ import (
 
 // IsBack returns a [Blocker] unless the node works now: the machine answers, Kubernetes has it ready
 // on this boot, etcd or Ceph is healthy with it, and the site's health command passes. Cordons are
-// ignored. After an action on the node, call WaitBack instead.
+// ignored. After an action on the node, call WaitBackInService instead.
 func (c Cluster) IsBack(ctx context.Context, node lifecycle.Node) error {
 	m, why := c.probeNode(ctx, node)
 	if why != "" {
 		return newTemporaryBlocker("%s", why)
 	}
-	return c.checkServing(ctx, node, m)
+	return c.checkNodeHealthy(ctx, node, m)
 }
 
-// WaitUp waits until the node answers, and has stayed on one boot for MinUptime.
-func (c Cluster) WaitUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
+// WaitNodeStablyUp waits until the node answers, and has stayed on one boot for MinUptime.
+func (c Cluster) WaitNodeStablyUp(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
-	return c.Wait(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
+	return c.WaitUntilUnblocked(ctx, node.Name+" to be up", timeout, func(ctx context.Context) error {
 		if _, err := boot.observeBoot(ctx, c, node); err != nil {
 			return err
 		}
-		return boot.checkSteady(c.MinUptime)
+		return boot.checkMinUptime(c.MinUptime)
 	})
 }
 
-// WaitBack waits until IsBack holds by evidence that is newer than the call: the node has stayed on
+// WaitBackInService waits until IsBack holds by evidence that is newer than the call: the node has stayed on
 // one boot, and its kubelet has sent another heartbeat. No clocks of two machines are compared.
-func (c Cluster) WaitBack(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
+func (c Cluster) WaitBackInService(ctx context.Context, node lifecycle.Node, timeout time.Duration) error {
 	var boot bootWatch
-	return c.Wait(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
+	return c.WaitUntilUnblocked(ctx, node.Name+" to be back in service", timeout, func(ctx context.Context) error {
 		m, err := boot.observeBoot(ctx, c, node)
 		if err == nil && node.Role != lifecycle.Storage {
-			err = boot.checkHeartbeat(ctx, c.Kube, node.Name)
+			err = boot.checkNewKubeletHeartbeat(ctx, c.Kube, node.Name)
 		}
 		if err == nil {
-			err = boot.checkSteady(c.MinUptime)
+			err = boot.checkMinUptime(c.MinUptime)
 		}
 		if err != nil {
 			return err
 		}
-		return c.checkServing(ctx, node, m)
+		return c.checkNodeHealthy(ctx, node, m)
 	})
 }
 
@@ -70,14 +70,14 @@ func (b *bootWatch) observeBoot(ctx context.Context, c Cluster, node lifecycle.N
 	return m, nil
 }
 
-func (b *bootWatch) checkSteady(steady time.Duration) error {
+func (b *bootWatch) checkMinUptime(steady time.Duration) error {
 	if time.Since(b.since) < steady {
 		return newTemporaryBlocker("the node answers, and must stay up for %v", steady.Round(time.Millisecond))
 	}
 	return nil
 }
 
-func (b *bootWatch) checkHeartbeat(ctx context.Context, api kube.API, node string) error {
+func (b *bootWatch) checkNewKubeletHeartbeat(ctx context.Context, api kube.API, node string) error {
 	last, err := kube.LastHeartbeat(ctx, api, node)
 	if err != nil && !errors.Is(err, lifecycle.NotFound) {
 		return err
@@ -91,12 +91,12 @@ func (b *bootWatch) checkHeartbeat(ctx context.Context, api kube.API, node strin
 	return nil
 }
 
-func (c Cluster) checkServing(ctx context.Context, node lifecycle.Node, m Machine) error {
+func (c Cluster) checkNodeHealthy(ctx context.Context, node lifecycle.Node, m Machine) error {
 	var err error
 	if node.Role == lifecycle.Storage {
-		err = c.checkCeph(ctx, node)
+		err = c.checkCephHealthy(ctx, node)
 	} else {
-		err = c.checkKubernetes(ctx, node, m)
+		err = c.checkKubeNodeReady(ctx, node, m)
 	}
 	if err != nil || c.CheckHealth == nil {
 		return err
@@ -107,7 +107,7 @@ func (c Cluster) checkServing(ctx context.Context, node lifecycle.Node, m Machin
 	return nil
 }
 
-func (c Cluster) checkKubernetes(ctx context.Context, node lifecycle.Node, m Machine) error {
+func (c Cluster) checkKubeNodeReady(ctx context.Context, node lifecycle.Node, m Machine) error {
 	n, err := c.Kube.Node(ctx, node.Name)
 	switch ready, why := n.Ready(); {
 	case errors.Is(err, lifecycle.NotFound):
@@ -119,12 +119,12 @@ func (c Cluster) checkKubernetes(ctx context.Context, node lifecycle.Node, m Mac
 	case !ready:
 		return newTemporaryBlocker("%s", why)
 	case node.Role == lifecycle.Master:
-		return c.checkMember(ctx, node, n)
+		return c.checkEtcdMemberHealthy(ctx, node, n)
 	}
 	return nil
 }
 
-func (c Cluster) checkCeph(ctx context.Context, node lifecycle.Node) error {
+func (c Cluster) checkCephHealthy(ctx context.Context, node lifecycle.Node) error {
 	switch status, err := c.Ceph(ctx, node.Name); {
 	case err != nil:
 		return err
@@ -136,9 +136,9 @@ func (c Cluster) checkCeph(ctx context.Context, node lifecycle.Node) error {
 	return nil
 }
 
-// WaitMember waits until a master is healthy in Cluster.Etcd, which must be set.
-func (c Cluster) WaitMember(ctx context.Context, master lifecycle.Node, timeout time.Duration) error {
-	return c.Wait(ctx, master.Name+" to be a healthy member of etcd", timeout, func(ctx context.Context) error {
-		return c.checkMember(ctx, master, kube.Node{})
+// WaitEtcdMemberHealthy waits until a master is healthy in Cluster.Etcd, which must be set.
+func (c Cluster) WaitEtcdMemberHealthy(ctx context.Context, master lifecycle.Node, timeout time.Duration) error {
+	return c.WaitUntilUnblocked(ctx, master.Name+" to be a healthy member of etcd", timeout, func(ctx context.Context) error {
+		return c.checkEtcdMemberHealthy(ctx, master, kube.Node{})
 	})
 }

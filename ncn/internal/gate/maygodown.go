@@ -19,10 +19,10 @@ import (
 // spare the node, and the node is empty.
 func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 	spare := c.CanSpare(ctx, node)
-	if spare != nil && !IsTemporary(spare) {
+	if spare != nil && !IsTemporaryBlocker(spare) {
 		return spare
 	}
-	if err := c.checkEmpty(ctx, node); err != nil {
+	if err := c.checkNodeDrained(ctx, node); err != nil {
 		return err
 	}
 	return spare
@@ -30,18 +30,18 @@ func (c Cluster) MayGoDown(ctx context.Context, node lifecycle.Node) error {
 
 // CanSpare returns a [Blocker] unless the other nodes can do without the node. A node that serves nothing can always be spared, so that its own fault never prevents its repair.
 func (c Cluster) CanSpare(ctx context.Context, node lifecycle.Node) error {
-	sameNode := c.checkSameNode(ctx, node)
-	if sameNode != nil && !IsTemporary(sameNode) {
+	sameNode := c.checkMachineMatchesKubeNode(ctx, node)
+	if sameNode != nil && !IsTemporaryBlocker(sameNode) {
 		return sameNode
 	}
 	return cmp.Or(c.canSpare(ctx, node), sameNode)
 }
 
 func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
-	if node.Role == lifecycle.Worker && c.isLastSpareInService(ctx, node) {
+	if node.Role == lifecycle.Worker && c.isCachedSpareWorkerUp(ctx, node) {
 		return nil
 	}
-	peers, err := c.listPeers(ctx, node)
+	peers, err := c.listSameRolePeers(ctx, node)
 	if err != nil {
 		return err
 	}
@@ -65,9 +65,9 @@ func (c Cluster) canSpare(ctx context.Context, node lifecycle.Node) error {
 // lastSpare caches the name of the worker that the job last found in service.
 type lastSpare struct{ name atomic.Value }
 
-// isLastSpareInService passes the gate of a worker without listing all nodes. Only the name of the other worker is cached; its state is read again. If the result is false, the full check decides.
-func (c Cluster) isLastSpareInService(ctx context.Context, node lifecycle.Node) bool {
-	name, _ := jobscope.Value[lastSpare](ctx).name.Load().(string)
+// isCachedSpareWorkerUp passes the gate of a worker without listing all nodes. Only the name of the other worker is cached; its state is read again. If the result is false, the full check decides.
+func (c Cluster) isCachedSpareWorkerUp(ctx context.Context, node lifecycle.Node) bool {
+	name, _ := jobscope.SharedValue[lastSpare](ctx).name.Load().(string)
 	if name == "" || name == node.Name {
 		return false
 	}
@@ -79,7 +79,7 @@ func (c Cluster) isLastSpareInService(ctx context.Context, node lifecycle.Node) 
 		return false
 	}
 	n, err := c.Kube.Node(ctx, name)
-	return err == nil && c.findOutage(ctx, peer, n) == ""
+	return err == nil && c.whyOutOfService(ctx, peer, n) == ""
 }
 
 // canSpareWorker requires another worker in service. The pods of the only worker have to wait.
@@ -92,9 +92,9 @@ func (c Cluster) canSpareWorker(ctx context.Context, node lifecycle.Node, peers 
 	}
 	var outages []string
 	for _, peer := range peers {
-		why := c.findOutage(ctx, peer, nodes[peer.Name])
+		why := c.whyOutOfService(ctx, peer, nodes[peer.Name])
 		if why == "" {
-			jobscope.Value[lastSpare](ctx).name.Store(peer.Name)
+			jobscope.SharedValue[lastSpare](ctx).name.Store(peer.Name)
 			return nil
 		}
 		outages = append(outages, peer.Name+": "+why)
@@ -113,28 +113,28 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 			return newBlocker("Kubernetes has %s in its control plane; add it to the inventory as a master", name)
 		}
 	}
-	members, err := c.listMembers(ctx, append(slices.Clip(peers), node), nodes)
+	members, err := c.listEtcdMembers(ctx, append(slices.Clip(peers), node), nodes)
 	if err != nil {
 		return err
 	}
-	own := findMember(members, node.Name)
+	own := findEtcdMember(members, node.Name)
 	if !own.Healthy && c.isWiped(ctx, node) {
-		return c.CheckNotInUse(ctx, node)
+		return c.CheckNotLockedByOtherRun(ctx, node)
 	}
-	if err := c.CheckLock(ctx, node); err != nil {
+	if err := c.CheckRoleLockAvailable(ctx, node); err != nil {
 		return err
 	}
 	for _, peer := range peers {
 		var why string
 		if ready, _ := nodes[node.Name].Ready(); ready {
-			why = c.findOutage(ctx, peer, nodes[peer.Name])
+			why = c.whyOutOfService(ctx, peer, nodes[peer.Name])
 		} else { // two masters without kubelets must not block each other's repair
 			_, why = c.probeNode(ctx, peer)
 		}
 		if why != "" {
 			return newBlocker("the master %s is not in service (%s), and etcd needs the others; bring it back first", peer.Name, why)
 		}
-		if m := findMember(members, peer.Name); m.Name == "" && c.Etcd != nil {
+		if m := findEtcdMember(members, peer.Name); m.Name == "" && c.Etcd != nil {
 			return newBlocker("the master %s is not a member of etcd, or its member has not started; bring it back first", peer.Name)
 		}
 	}
@@ -153,9 +153,9 @@ func (c Cluster) canSpareMaster(ctx context.Context, node lifecycle.Node, peers 
 // canSpareStorage requires that Ceph reports the node as OK to stop. Ceph needs about 20 s to notice a host that lost its power (osd_heartbeat_grace), so the other storage nodes must answer too.
 func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers []lifecycle.Node) error {
 	if m, err := c.Inspect(ctx, node); err == nil && m.Wiped && !m.RunsCeph {
-		return c.CheckNotInUse(ctx, node)
+		return c.CheckNotLockedByOtherRun(ctx, node)
 	}
-	if err := c.CheckLock(ctx, node); err != nil {
+	if err := c.CheckRoleLockAvailable(ctx, node); err != nil {
 		return err
 	}
 	status, err := c.Ceph(ctx, node.Name)
@@ -173,9 +173,9 @@ func (c Cluster) canSpareStorage(ctx context.Context, node lifecycle.Node, peers
 	return nil
 }
 
-// CheckCanStart is CanSpare for the start of work on a node. Ceph must also be healthy, unless the
+// CheckCanStartMaintenance is CanSpare for the start of work on a node. Ceph must also be healthy, unless the
 // storage node itself is the cause, because the node will count as back only with a healthy Ceph.
-func (c Cluster) CheckCanStart(ctx context.Context, node lifecycle.Node) error {
+func (c Cluster) CheckCanStartMaintenance(ctx context.Context, node lifecycle.Node) error {
 	if err := c.CanSpare(ctx, node); err != nil || node.Role != lifecycle.Storage {
 		return err
 	}
@@ -187,7 +187,7 @@ func (c Cluster) CheckCanStart(ctx context.Context, node lifecycle.Node) error {
 	if !status.InHealthCheck {
 		return unhealthy
 	}
-	peers, err := c.listPeers(ctx, node)
+	peers, err := c.listSameRolePeers(ctx, node)
 	if err != nil {
 		return err
 	}
@@ -203,12 +203,12 @@ func (c Cluster) CheckCanStart(ctx context.Context, node lifecycle.Node) error {
 	return nil
 }
 
-// checkEmpty requires that no evictable pod runs on the node, and that their volumes are detached.
-func (c Cluster) checkEmpty(ctx context.Context, node lifecycle.Node) error {
+// checkNodeDrained requires that no evictable pod runs on the node, and that their volumes are detached.
+func (c Cluster) checkNodeDrained(ctx context.Context, node lifecycle.Node) error {
 	if node.Role == lifecycle.Storage {
 		return nil
 	}
-	p, err := kube.Predict(ctx, c.Kube, node.Name, c.Drain...)
+	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) { // Kubernetes removes the pods of a deleted Node within a minute
 		left, err := c.Kube.Pods(ctx, kube.PodQuery{Node: node.Name})
 		if slices.ContainsFunc(left.Pods, func(p kube.Pod) bool { return p.Deleting.IsZero() && !p.IsMirror() && !p.IsFinished() }) {
@@ -262,14 +262,14 @@ func joinFirstFive(names []string) string {
 // CheckEvictable returns a [Blocker] if a drain would refuse a pod of the node, or if a disruption
 // budget allows no eviction now.
 func (c Cluster) CheckEvictable(ctx context.Context, node lifecycle.Node) error {
-	p, err := kube.Predict(ctx, c.Kube, node.Name, c.Drain...)
+	p, err := kube.PredictDrain(ctx, c.Kube, node.Name, c.Drain...)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	if err := p.Err(); err != nil {
+	if err := p.RefusalError(); err != nil {
 		return err
 	}
 	if i := slices.IndexFunc(p.BlockedPods(), func(f kube.PodForecast) bool { return len(f.Budgets) > 1 }); i >= 0 {

@@ -48,8 +48,10 @@ func (o Outage) CanSpare(ctx context.Context) error { return o.Cluster.CanSpare(
 // MayGoDown is [Cluster.MayGoDown] for the node.
 func (o Outage) MayGoDown(ctx context.Context) error { return o.Cluster.MayGoDown(ctx, o.Node) }
 
-// CheckNotInUse is [Cluster.CheckNotInUse] for the node.
-func (o Outage) CheckNotInUse(ctx context.Context) error { return o.Cluster.CheckNotInUse(ctx, o.Node) }
+// CheckNotLockedByOtherRun is [Cluster.CheckNotLockedByOtherRun] for the node.
+func (o Outage) CheckNotLockedByOtherRun(ctx context.Context) error {
+	return o.Cluster.CheckNotLockedByOtherRun(ctx, o.Node)
+}
 
 // PrecheckCapacity is CanSpare without temporary blockers, which a run waits for.
 func (o Outage) PrecheckCapacity(ctx context.Context) error { return ignoreTemporary(o.CanSpare(ctx)) }
@@ -68,15 +70,15 @@ func (o Outage) PrecheckShutdown(ctx context.Context) error {
 }
 
 func ignoreTemporary(err error) error {
-	if IsTemporary(err) {
+	if IsTemporaryBlocker(err) {
 		return nil
 	}
 	return err
 }
 
-// CheckHealthCommand refuses a node that lacks the site's health command. Other failures of the
+// CheckHealthCommandExists refuses a node that lacks the site's health command. Other failures of the
 // command may be the reason for the outage.
-func (o Outage) CheckHealthCommand(ctx context.Context) error {
+func (o Outage) CheckHealthCommandExists(ctx context.Context) error {
 	if o.Cluster.CheckHealth == nil {
 		return nil
 	}
@@ -109,11 +111,11 @@ func (o Outage) DescribeCapacityWait() string {
 // waitForGate waits for a gate. The run can be stopped or canceled meanwhile.
 func (o Outage) waitForGate(ctx context.Context, what string, timeout time.Duration, check func(context.Context, lifecycle.Node) error) error {
 	o.Cluster.Interruptible = true
-	return o.Cluster.Wait(ctx, what, timeout, func(ctx context.Context) error { return check(ctx, o.Node) })
+	return o.Cluster.WaitUntilUnblocked(ctx, what, timeout, func(ctx context.Context) error { return check(ctx, o.Node) })
 }
 
-// CanSpareStep waits until the other nodes of the role, etcd and Ceph can do without the node.
-func (o Outage) CanSpareStep() lifecycle.Step {
+// WaitCanSpareStep waits until the other nodes of the role, etcd and Ceph can do without the node.
+func (o Outage) WaitCanSpareStep() lifecycle.Step {
 	timeout := o.Cluster.Timeouts.ForServices()
 	if o.Node.Role == lifecycle.Worker {
 		timeout = o.Cluster.Timeouts.ForCapacity()
@@ -124,43 +126,43 @@ func (o Outage) CanSpareStep() lifecycle.Step {
 		Help:    "Bring back the node that the reason names.",
 		Precondition: func(ctx context.Context) error {
 			if lifecycle.InDryRun(ctx) { // shows what the run would wait for
-				return o.Cluster.CheckCanStart(ctx, o.Node)
+				return o.Cluster.CheckCanStartMaintenance(ctx, o.Node)
 			}
 			return nil
 		},
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout, o.Cluster.CheckCanStart)
+			return o.waitForGate(ctx, "the cluster to be able to do without "+o.Node.Name, timeout, o.Cluster.CheckCanStartMaintenance)
 		},
 	}
 }
 
-// MayGoDownStep waits for the gate, after the checks in before.
-func (o Outage) MayGoDownStep(before ...step.Check) lifecycle.Step {
+// WaitMayGoDownStep waits for the gate, after the checks in before.
+func (o Outage) WaitMayGoDownStep(before ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepMayGoDown, Effect: lifecycle.Read, Timeout: detachTimeout + time.Minute,
 		Summary:      "wait until " + o.Node.Name + " has no pods and no volumes, and can be spared",
 		Help:         "Evict the pods that the reason names, or find out why their volumes are still attached.",
-		Precondition: step.All(before...),
+		Precondition: step.ChainChecks(before...),
 		Do: func(ctx context.Context) error {
-			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.checkMayGoDown)
+			return o.waitForGate(ctx, o.Node.Name+" to be ready to go down", detachTimeout, o.checkMayGoDownHoldingLock)
 		},
 	}
 }
 
-// checkMayGoDown is the gate for a run, which must still hold the lock that it took.
-func (o Outage) checkMayGoDown(ctx context.Context, node lifecycle.Node) error {
+// checkMayGoDownHoldingLock is the gate for a run, which must still hold the lock that it took.
+func (o Outage) checkMayGoDownHoldingLock(ctx context.Context, node lifecycle.Node) error {
 	if err := o.Cluster.MayGoDown(ctx, node); err != nil || !step.Succeeded(ctx, stepLock) || step.Succeeded(ctx, "wipe") {
 		return err
 	}
-	held, err := o.Cluster.HoldsLock(ctx, node)
+	held, err := o.Cluster.HoldsRoleLock(ctx, node)
 	if err == nil && !held {
 		return &Blocker{Reason: "somebody has removed the lock of this run; make a new plan"}
 	}
 	return err
 }
 
-// Recheck asks the gate again right before an effect, because the run may have been interrupted.
-func (o Outage) Recheck(ctx context.Context) error {
+// RecheckMayGoDown asks the gate again right before an effect, because the run may have been interrupted.
+func (o Outage) RecheckMayGoDown(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		if o.drains {
 			return lifecycle.NotYet
@@ -168,74 +170,74 @@ func (o Outage) Recheck(ctx context.Context) error {
 		return o.Cluster.MayGoDown(ctx, o.Node)
 	}
 	var last error
-	err := o.Cluster.Wait(ctx, o.Node.Name+" to be ready to go down", recheckTimeout, func(ctx context.Context) error {
-		err := o.checkMayGoDown(ctx, o.Node)
+	err := o.Cluster.WaitUntilUnblocked(ctx, o.Node.Name+" to be ready to go down", recheckTimeout, func(ctx context.Context) error {
+		err := o.checkMayGoDownHoldingLock(ctx, o.Node)
 		if ctx.Err() == nil {
 			last = err
 		}
 		return err
 	})
-	if errors.Is(err, lifecycle.Timeout) && IsTemporary(last) {
+	if errors.Is(err, lifecycle.Timeout) && IsTemporaryBlocker(last) {
 		err = last // the run would retry a Timeout
 	}
 	return err
 }
 
-// LockStep takes the Lease of the node's role.
-func (o Outage) LockStep() lifecycle.Step {
+// AcquireRoleLockStep takes the Lease of the node's role.
+func (o Outage) AcquireRoleLockStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: stepLock, Effect: lifecycle.Idempotent, Temporary: true,
 		Summary:      "keep other runs from taking a " + string(o.Node.Role) + " node down",
 		Help:         "Another run has a node of this role out of service. Wait for that run, or cancel it.",
-		Precondition: func(ctx context.Context) error { return o.Cluster.CheckLock(ctx, o.Node) },
+		Precondition: func(ctx context.Context) error { return o.Cluster.CheckRoleLockAvailable(ctx, o.Node) },
 		Do: func(ctx context.Context) error {
-			return o.Cluster.Wait(ctx, "Kubernetes, to take the lock", 5*time.Minute, func(ctx context.Context) error {
-				return o.Cluster.Lock(ctx, o.Node)
+			return o.Cluster.WaitUntilUnblocked(ctx, "Kubernetes, to take the lock", 5*time.Minute, func(ctx context.Context) error {
+				return o.Cluster.AcquireRoleLock(ctx, o.Node)
 			})
 		},
 	}
 }
 
-// UnlockStep releases the Lease.
-func (o Outage) UnlockStep() lifecycle.Step {
+// ReleaseRoleLockStep releases the Lease.
+func (o Outage) ReleaseRoleLockStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "unlock", Effect: lifecycle.Idempotent, Timeout: step.SettleTimeout + time.Minute,
 		Summary: "let other runs take a " + string(o.Node.Role) + " node down",
 		Help:    "The next run with this journal takes the Lease over.",
 		Do: func(ctx context.Context) error {
-			return o.Cluster.Wait(ctx, "Kubernetes, to release the lock", step.SettleTimeout, func(ctx context.Context) error {
-				return o.Cluster.Unlock(ctx, o.Node)
+			return o.Cluster.WaitUntilUnblocked(ctx, "Kubernetes, to release the lock", step.SettleTimeout, func(ctx context.Context) error {
+				return o.Cluster.ReleaseRoleLock(ctx, o.Node)
 			})
 		},
 	}
 }
 
-// IsBackStep waits for new evidence that the node works (I17).
-func (o Outage) IsBackStep() lifecycle.Step {
+// WaitBackInServiceStep waits for new evidence that the node works (I17).
+func (o Outage) WaitBackInServiceStep() lifecycle.Step {
 	o.Cluster.Interruptible = true
 	return lifecycle.Step{
 		ID: stepIsBack, Effect: lifecycle.Read, Timeout: o.BackTimeout + time.Minute,
 		Summary: "wait until " + o.Node.Name + " is up, and healthy in the cluster",
 		Help:    "The node stays cordoned. Repair it, then run the operation uncordon.",
-		Do:      func(ctx context.Context) error { return o.Cluster.WaitBack(ctx, o.Node, o.BackTimeout) },
+		Do:      func(ctx context.Context) error { return o.Cluster.WaitBackInService(ctx, o.Node, o.BackTimeout) },
 	}
 }
 
-// EtcdMemberStep waits until a master is healthy in etcd.
-func (o Outage) EtcdMemberStep() lifecycle.Step {
+// WaitEtcdMemberHealthyStep waits until a master is healthy in etcd.
+func (o Outage) WaitEtcdMemberHealthyStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "etcd-member", Effect: lifecycle.Read, Timeout: max(o.BackTimeout, step.BootTimeout),
 		Summary: "wait until " + o.Node.Name + " is healthy in etcd",
 		Help:    "Check the log of etcd on the node.",
 		Do: func(ctx context.Context) error {
-			return o.Cluster.WaitMember(ctx, o.Node, max(o.BackTimeout, step.BootTimeout))
+			return o.Cluster.WaitEtcdMemberHealthy(ctx, o.Node, max(o.BackTimeout, step.BootTimeout))
 		},
 	}
 }
 
-// UncordonStep undoes the run's cordon, however the run ends, unless the node is not back (I17).
+// UncordonIfBackStep undoes the run's cordon, however the run ends, unless the node is not back (I17).
 // leftBy is the failed run whose cordon this run takes over, or "".
-func (o Outage) UncordonStep(leftBy string) lifecycle.Step {
+func (o Outage) UncordonIfBackStep(leftBy string) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "uncordon", Effect: lifecycle.Idempotent, Timeout: o.BackTimeout + step.SettleTimeout + time.Minute,
 		Summary: "undo this run's cordon of " + o.Node.Name + ", if the node is back",
@@ -260,12 +262,12 @@ func (o Outage) IsSafeToUncordon(ctx context.Context) bool {
 	switch {
 	case step.Succeeded(ctx, stepIsBack), !step.Succeeded(ctx, stepMayGoDown):
 		return true
-	case step.Failed(ctx, "power-on", "boot-script", "boot", "configured", stepIsBack): // the run has waited already
+	case step.AnyFailed(ctx, "power-on", "boot-script", "boot", "configured", stepIsBack): // the run has waited already
 		return false
 	}
 	timeout := o.BackTimeout
 	if step.Succeeded(ctx, "boot") || step.WasAttempted(ctx, stepIsBack) { // no boot is left to wait for
 		timeout = min(timeout, 90*time.Second+o.Cluster.MinUptime)
 	}
-	return o.Cluster.WaitBack(ctx, o.Node, timeout) == nil
+	return o.Cluster.WaitBackInService(ctx, o.Node, timeout) == nil
 }

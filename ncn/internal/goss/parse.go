@@ -95,7 +95,7 @@ func Parse(text []byte, secrets ...lifecycle.Secret) (Answer, error) {
 		}
 		t := r.toTest(func(s string) string { return redactSecrets(s, secrets...) })
 		if !t.Skipped {
-			answer.recordStartTime(r.Start)
+			answer.recordEarliestStart(r.Start)
 		}
 		if t.Failed() {
 			failed++
@@ -119,8 +119,8 @@ func (a Answer) checkHasTests() error {
 	return lifecycle.Internal.Errorf("none of the suite's %d tests was run: look at the suite's file and its variables", len(a.Tests))
 }
 
-// recordStartTime records the earliest start, and ignores malformed times.
-func (a *Answer) recordStartTime(start string) {
+// recordEarliestStart records the earliest start, and ignores malformed times.
+func (a *Answer) recordEarliestStart(start string) {
 	at, err := time.Parse(time.RFC3339Nano, start)
 	if err != nil || at.Year() <= 1970 {
 		return
@@ -133,11 +133,11 @@ func (a *Answer) recordStartTime(start string) {
 func (r gossResult) toTest(clean func(string) string) Test {
 	var parts []string
 	for _, part := range []string{r.Type, r.ID, r.Property} {
-		if part = printable.Line(clean(part), maxResource); part != "" {
+		if part = printable.SanitizeLine(clean(part), maxResource); part != "" {
 			parts = append(parts, part)
 		}
 	}
-	t := Test{Title: printable.Line(clean(r.Title), maxTitle), Resource: printable.Line(strings.Join(parts, ": "), maxResource), Duration: max(0, r.Duration)}
+	t := Test{Title: printable.SanitizeLine(clean(r.Title), maxTitle), Resource: printable.SanitizeLine(strings.Join(parts, ": "), maxResource), Duration: max(0, r.Duration)}
 	if t.Title == "" {
 		t.Title = t.Resource
 	}
@@ -159,7 +159,7 @@ func (r gossResult) failureMessage(clean func(string) string) string {
 		err = ""
 	}
 	for _, s := range []string{r.Summary, err, r.Matcher.Message} {
-		if s = printable.Line(clean(s), maxMessage); s != "" {
+		if s = printable.SanitizeLine(clean(s), maxMessage); s != "" {
 			return s
 		}
 	}

@@ -71,8 +71,8 @@ func (c Validator) CheckTransports(context.Context) error {
 	return nil
 }
 
-// Step returns the step "validate".
-func (c Validator) Step() lifecycle.Step {
+// RunSuitesStep returns the step "validate".
+func (c Validator) RunSuitesStep() lifecycle.Step {
 	return lifecycle.Step{
 		ID: "validate", Effect: lifecycle.Read, Timeout: c.RetryWindow + suiteTimeout,
 		Summary: "run the tests of " + c.Machine.Node.Name + " until they pass: " + strings.Join(c.suiteNames(), ", "),
@@ -90,7 +90,7 @@ func (c Validator) validate(ctx context.Context) error {
 		unanswered := lifecycle.Unavailable.Errorf("no answer yet")
 		v.report.Suites = append(v.report.Suites, Suite{Name: name, Tests: []Test{}, Err: unanswered})
 	}
-	err := v.run(ctx)
+	err := v.runUntilPassed(ctx)
 	for i := range v.report.Suites {
 		if s := &v.report.Suites[i]; s.Err != nil {
 			s.Problem = s.Err.Error()
@@ -110,7 +110,7 @@ type validation struct {
 	waived []string // titles
 }
 
-func (v *validation) run(ctx context.Context) error {
+func (v *validation) runUntilPassed(ctx context.Context) error {
 	window := v.config.RetryWindow
 	var err error
 	if window == 0 {
@@ -140,7 +140,7 @@ func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, 
 		if err := lifecycle.SafePoint(ctx); err != nil {
 			return false, "", err
 		}
-		if err := v.updateSuite(ctx, s); err != nil {
+		if err := v.runSuiteAndRecord(ctx, s); err != nil {
 			return false, "", err
 		}
 	}
@@ -148,14 +148,14 @@ func (v *validation) runFailedSuites(ctx context.Context) (ok bool, why string, 
 	return why == "", why, nil
 }
 
-// updateSuite runs one suite. A returned error is final; temporary ones are stored in s.
-func (v *validation) updateSuite(ctx context.Context, s *Suite) error {
+// runSuiteAndRecord runs one suite. A returned error is final; temporary ones are stored in s.
+func (v *validation) runSuiteAndRecord(ctx context.Context, s *Suite) error {
 	within, cancel := context.WithTimeout(ctx, suiteTimeout)
 	defer cancel()
 	if s.Requests == 0 { // a node that does not answer takes minutes
 		lifecycle.NotifyWaiting(ctx, "the suite "+s.Name, "")
 	}
-	answer, err := v.fetchAnswer(within, s.Name)
+	answer, err := v.fetchSuiteResults(within, s.Name)
 	if err == nil {
 		err = answer.checkHasTests()
 	}
@@ -172,15 +172,15 @@ func (v *validation) updateSuite(ctx context.Context, s *Suite) error {
 	}
 	s.Err, s.Tests = v.checkNotStale(s.Name, answer), v.applyWaivers(ctx, answer.Tests)
 	if strings.HasPrefix(s.Name, upgradeSuites) {
-		v.skipNodesReady(ctx, s.Tests)
+		v.excuseNodesReadyTest(ctx, s.Tests)
 	}
 	return nil
 }
 
-// skipNodesReady reports CSM's test of all Nodes as skipped, if this node is ready and Kubernetes
+// excuseNodesReadyTest reports CSM's test of all Nodes as skipped, if this node is ready and Kubernetes
 // explains the failure. That test fails for any cordon, even the one that stays until this validation
 // has passed (csm-testing, goss-k8s-nodes-ready.yaml). The gates judge the other nodes.
-func (v *validation) skipNodesReady(ctx context.Context, tests []Test) {
+func (v *validation) excuseNodesReadyTest(ctx context.Context, tests []Test) {
 	isFailed := func(t Test) bool { return t.Failed() && strings.HasPrefix(t.Resource, "Command: k8s_nodes_ready:") }
 	if v.config.Kube == nil || !slices.ContainsFunc(tests, isFailed) {
 		return
@@ -198,7 +198,7 @@ func (v *validation) skipNodesReady(ctx context.Context, tests []Test) {
 	if !isSelfReady || len(out) == 0 {
 		return
 	}
-	why := printable.Line(v.report.Host+" is ready; cordoned or not ready: "+strings.Join(out, ", "), maxMessage)
+	why := printable.SanitizeLine(v.report.Host+" is ready; cordoned or not ready: "+strings.Join(out, ", "), maxMessage)
 	for i, t := range tests {
 		if isFailed(t) {
 			tests[i].Skipped, tests[i].Message = true, why
@@ -214,7 +214,7 @@ func (v *validation) applyWaivers(ctx context.Context, tests []Test) []Test {
 	tests = slices.Clone(tests)
 	for i, t := range tests {
 		if reason := v.config.Waiver(t.Title); reason != "" && t.Failed() {
-			tests[i].Skipped, tests[i].Message = true, "waived ("+printable.Line(reason, maxMessage)+"): "+t.Message
+			tests[i].Skipped, tests[i].Message = true, "waived ("+printable.SanitizeLine(reason, maxMessage)+"): "+t.Message
 			v.waived = slices.Compact(slices.Sorted(slices.Values(append(v.waived, t.Title))))
 			lifecycle.SetStepMessage(ctx, "failed, and waived: "+strings.Join(v.waived, "; "))
 		}
@@ -266,7 +266,7 @@ func (v *validation) describeFailures() string {
 	return fmt.Sprintf("%s: %s; and %d more", failed[0].Title, failed[0].Message, len(failed)-1)
 }
 
-func (v *validation) fetchAnswer(ctx context.Context, suite string) (Answer, error) {
+func (v *validation) fetchSuiteResults(ctx context.Context, suite string) (Answer, error) {
 	if strings.HasPrefix(suite, upgradeSuites) {
 		return v.runSuiteOverSSH(ctx, suite)
 	}
@@ -275,11 +275,11 @@ func (v *validation) fetchAnswer(ctx context.Context, suite string) (Answer, err
 
 // runSuiteOverSSH runs a suite over SSH, where nothing is cached.
 func (v *validation) runSuiteOverSSH(ctx context.Context, suite string) (Answer, error) {
-	password, err := v.switchPassword(ctx)
+	password, err := v.networkSwitchPassword(ctx)
 	if err != nil {
 		return Answer{}, err
 	}
-	cmd := machine.Command("ncn.validate", suite)
+	cmd := machine.ScriptCommand("ncn.validate", suite)
 	cmd.Stdin = strings.NewReader(password.Reveal() + "\n")
 	out, err := v.config.Machine.Run(ctx, cmd)
 	var exit *lifecycle.ExitError
@@ -293,13 +293,13 @@ func (v *validation) runSuiteOverSSH(ctx context.Context, suite string) (Answer,
 	}
 	a, err := Parse(out.Stdout, password)
 	if err != nil {
-		return Answer{}, fmt.Errorf("%w; it wrote %q", err, printable.Line(redactSecrets(string(out.Stderr), password), maxMessage))
+		return Answer{}, fmt.Errorf("%w; it wrote %q", err, printable.SanitizeLine(redactSecrets(string(out.Stderr), password), maxMessage))
 	}
 	return a, nil
 }
 
-// switchPassword returns the password for a worker's tests of the switches (CASMINST-6734).
-func (v *validation) switchPassword(ctx context.Context) (lifecycle.Secret, error) {
+// networkSwitchPassword returns the password for a worker's tests of the switches (CASMINST-6734).
+func (v *validation) networkSwitchPassword(ctx context.Context) (lifecycle.Secret, error) {
 	if v.config.Machine.Node.Role != lifecycle.Worker || v.config.Credentials == nil {
 		return lifecycle.Secret{}, nil
 	}

@@ -26,8 +26,8 @@ type Drain struct {
 	RemovesNode bool
 }
 
-// Step cordons the node and evicts its pods, after the checks in before.
-func (d Drain) Step(before ...step.Check) lifecycle.Step {
+// CordonAndEvictStep cordons the node and evicts its pods, after the checks in before.
+func (d Drain) CordonAndEvictStep(before ...step.Check) lifecycle.Step {
 	limits := d.Node.Machine.Timeouts
 	return lifecycle.Step{
 		ID: "drain", Effect: lifecycle.Idempotent,
@@ -35,16 +35,16 @@ func (d Drain) Step(before ...step.Check) lifecycle.Step {
 		Summary: "cordon " + d.Outage.Node.Name + ", and evict its pods",
 		Help:    "Check the pods and disruption budgets that the reason names. A drain that fails undoes its cordon.",
 		Done: func(ctx context.Context) (bool, error) {
-			return d.checkPrediction(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.IsEmpty() })
+			return d.predictionSatisfies(ctx, func(p *kube.Prediction) bool { return p.Cordoned && p.IsNodeDrained() })
 		},
-		Precondition: step.All(step.All(before...), d.Outage.PrecheckCapacity, d.Outage.PrecheckEviction),
+		Precondition: step.ChainChecks(step.ChainChecks(before...), d.Outage.PrecheckCapacity, d.Outage.PrecheckEviction),
 		Do:           d.cordonAndEvict,
 	}
 }
 
 // Predict tells what the drain would do now.
 func (d Drain) Predict(ctx context.Context) (*kube.Prediction, error) {
-	return kube.Predict(ctx, d.Node.API, d.Outage.Node.Name, d.drainOptions()...)
+	return kube.PredictDrain(ctx, d.Node.API, d.Outage.Node.Name, d.drainOptions()...)
 }
 
 func (d Drain) drainOptions() []kube.Option {
@@ -61,9 +61,9 @@ func (d Drain) drainOptions() []kube.Option {
 // cordonAndEvict cordons the node while another worker can take its pods, and evicts them. After a failure it uncordons the node.
 func (d Drain) cordonAndEvict(ctx context.Context) error {
 	node := d.Outage.Node.Name
-	err := d.recheckDatabases(ctx)
+	err := d.waitForEtcdAndPostgres(ctx)
 	if err == nil {
-		err = d.cordonWithCapacity(ctx)
+		err = d.cordonWhenCapacityAllows(ctx)
 	}
 	if err == nil && d.GoesDown {
 		err = services.MovePostgresLeaders(ctx, d.Services.newWorker(), d.Services.waitOptions()...)
@@ -83,9 +83,9 @@ func (d Drain) cordonAndEvict(ctx context.Context) error {
 	return errors.Join(err, kube.Uncordon(ctx, d.Node.API, node, d.Node.kubeOptions()...))
 }
 
-// recheckDatabases repeats the checks from before the backup, because that may be long ago, and other nodes may have been drained
+// waitForEtcdAndPostgres repeats the checks from before the backup, because that may be long ago, and other nodes may have been drained
 // since. Once the node's own drain has begun, the checks are skipped: the drain itself may make them fail.
-func (d Drain) recheckDatabases(ctx context.Context) error {
+func (d Drain) waitForEtcdAndPostgres(ctx context.Context) error {
 	if !d.GoesDown {
 		return nil
 	}
@@ -103,9 +103,9 @@ func (d Drain) recheckDatabases(ctx context.Context) error {
 	return services.WaitForPostgres(ctx, d.Node.API, d.Services.waitOptions()...)
 }
 
-// cordonWithCapacity cordons the node. Two workers that are drained at the same time must not wait for each other for ever. So if no worker
-// is left to take the pods, cordonWithCapacity uncordons the node again, and waits. The node whose name comes first tries again first.
-func (d Drain) cordonWithCapacity(ctx context.Context) error {
+// cordonWhenCapacityAllows cordons the node. Two workers that are drained at the same time must not wait for each other for ever. So if no worker
+// is left to take the pods, cordonWhenCapacityAllows uncordons the node again, and waits. The node whose name comes first tries again first.
+func (d Drain) cordonWhenCapacityAllows(ctx context.Context) error {
 	for {
 		if err := d.Outage.WaitForCapacity(ctx); err != nil {
 			return err
@@ -149,8 +149,8 @@ func (d Drain) checkNoForeignCordon(ctx context.Context) error {
 	return err
 }
 
-// checkPrediction applies test to the current drain prediction. A node that was not in Kubernetes at planning passes if it is still missing.
-func (d Drain) checkPrediction(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
+// predictionSatisfies applies test to the current drain prediction. A node that was not in Kubernetes at planning passes if it is still missing.
+func (d Drain) predictionSatisfies(ctx context.Context, test func(*kube.Prediction) bool) (bool, error) {
 	p, err := d.Predict(ctx)
 	switch {
 	case errors.Is(err, lifecycle.NotFound) && d.Node.Snapshot.UID == "":
@@ -169,7 +169,7 @@ func (d Drain) CheckCordoned(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return nil
 	}
-	cordoned, err := d.checkPrediction(ctx, func(p *kube.Prediction) bool { return p.Cordoned })
+	cordoned, err := d.predictionSatisfies(ctx, func(p *kube.Prediction) bool { return p.Cordoned })
 	if err == nil && !cordoned {
 		err = lifecycle.Precondition.Errorf(
 			"the node was drained, but is no longer cordoned: find out who uses it, and make a new plan")

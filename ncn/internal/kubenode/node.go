@@ -58,8 +58,8 @@ func (n Node) stateToRestore() kube.NodeSnapshot {
 	return m
 }
 
-// RemoveStep deletes the Node object, while the machine is proven to be off.
-func (n Node) RemoveStep() lifecycle.Step {
+// DeleteNodeObjectStep deletes the Node object, while the machine is proven to be off.
+func (n Node) DeleteNodeObjectStep() lifecycle.Step {
 	name := n.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "remove", Effect: lifecycle.Idempotent, Summary: "remove " + name + " from Kubernetes, while it is off",
@@ -81,7 +81,7 @@ func (n Node) RemoveStep() lifecycle.Step {
 			if _, err := n.Machine.Inspect(ctx); err == nil || errors.Is(err, lifecycle.Denied) {
 				return lifecycle.Precondition.Errorf("somebody has turned the node on; its Node is not removed")
 			}
-			return step.All(n.MayRemove)(ctx)
+			return step.ChainChecks(n.MayRemove)(ctx)
 		},
 		Do: func(ctx context.Context) error {
 			return kube.RemoveNode(ctx, n.API, n.Snapshot, n.kubeOptions(kube.WithTimeout(step.SettleTimeout), kube.WithPowerOffProof(n.IsOff))...)
@@ -89,8 +89,8 @@ func (n Node) RemoveStep() lifecycle.Step {
 	}
 }
 
-// RejoinStep waits for the node, and restores its Snapshot.
-func (n Node) RejoinStep() lifecycle.Step {
+// RejoinAndRestoreLabelsStep waits for the node, and restores its Snapshot.
+func (n Node) RejoinAndRestoreLabelsStep() lifecycle.Step {
 	node := n.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "rejoin", Effect: lifecycle.Idempotent, Timeout: step.BootTimeout,
@@ -104,7 +104,7 @@ func (n Node) RejoinStep() lifecycle.Step {
 			return ok, err
 		},
 		Do: func(ctx context.Context) error {
-			return kube.Rejoin(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(step.BootTimeout))...)
+			return kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(step.BootTimeout))...)
 		},
 	}
 }
@@ -120,7 +120,7 @@ func (n Node) UncordonStep() lifecycle.Step {
 			return err == nil && !now.Unschedulable, err
 		},
 		Precondition: n.checkMayUncordon,
-		Do:           func(ctx context.Context) error { return kube.Uncordon(ctx, n.API, name, kube.AnyOwner()) },
+		Do:           func(ctx context.Context) error { return kube.Uncordon(ctx, n.API, name, kube.UncordonAnyOwner()) },
 	}
 }
 
@@ -138,7 +138,7 @@ func (n Node) checkMayUncordon(ctx context.Context) error {
 	by := kube.CordonedBy(now)
 	switch {
 	case n.HasEnded(ctx, by), kube.CordonedOutsideRun(now):
-		if err := step.All(n.IsBack)(ctx); err != nil {
+		if err := step.ChainChecks(n.IsBack)(ctx); err != nil {
 			return fmt.Errorf("the node is not back: %w; repair it, or overrule this with kubectl uncordon %s", err, name)
 		}
 		return nil
@@ -150,8 +150,8 @@ func (n Node) checkMayUncordon(ctx context.Context) error {
 		"or, if there is no such run, kubectl uncordon %s", by, name)
 }
 
-// UncordonLeftoverStep undoes the cordon of an ended run, and keeps other cordons.
-func (n Node) UncordonLeftoverStep() lifecycle.Step {
+// UndoLeftoverCordonStep undoes the cordon of an ended run, and keeps other cordons.
+func (n Node) UndoLeftoverCordonStep() lifecycle.Step {
 	name := n.Machine.Node.Name
 	return lifecycle.Step{
 		ID: "uncordon", Effect: lifecycle.Idempotent, Summary: "put " + name + " back into service",
@@ -161,7 +161,7 @@ func (n Node) UncordonLeftoverStep() lifecycle.Step {
 			if by := kube.CordonedBy(now); err != nil || by == "" || by != n.CordonedByRun && !n.HasEnded(ctx, by) {
 				return err
 			}
-			return kube.Uncordon(ctx, n.API, name, n.kubeOptions(kube.AnyOwner())...)
+			return kube.Uncordon(ctx, n.API, name, n.kubeOptions(kube.UncordonAnyOwner())...)
 		},
 	}
 }
@@ -177,7 +177,7 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 		Do: func(ctx context.Context) error {
 			isWiped := step.Succeeded(ctx, "wipe") || step.WasAttempted(ctx, "power-off")
 			if isWiped && (!step.Succeeded(ctx, "restore") || !step.Succeeded(ctx, "rejoin")) {
-				return n.keepCordoned(ctx)
+				return n.cordonHalfRebuiltNode(ctx)
 			}
 			if isWiped && !o.IsSafeToUncordon(ctx) { // the new Node has registered without a cordon
 				lifecycle.SetStepMessage(ctx, name+" is cordoned, because it is not back; repair the node, and uncordon it")
@@ -191,9 +191,9 @@ func (n Node) UncordonAfterRebuildStep(o gate.Outage, mayBeErased func(context.C
 	}
 }
 
-// keepCordoned cordons a node that was erased and not restored, and puts its labels and taints back. If the node was turned on, its new
+// cordonHalfRebuiltNode cordons a node that was erased and not restored, and puts its labels and taints back. If the node was turned on, its new
 // system may register itself in Kubernetes after the run was canceled or has failed.
-func (n Node) keepCordoned(ctx context.Context) error {
+func (n Node) cordonHalfRebuiltNode(ctx context.Context) error {
 	node, timeout := n.Machine.Node.Name, step.BootTimeout
 	if !n.mayBeBooting(ctx) {
 		timeout = undoTimeout
@@ -223,7 +223,7 @@ func (n Node) keepCordoned(ctx context.Context) error {
 		return nil
 	}
 	// Labels and taints need no ready node. The next plan restores what is still missing.
-	_ = kube.Rejoin(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(time.Minute))...)
+	_ = kube.AwaitAndRestoreNode(ctx, n.API, n.stateToRestore(), n.kubeOptions(kube.WithTimeout(time.Minute))...)
 	return ctx.Err()
 }
 

@@ -36,7 +36,7 @@ type Services struct {
 }
 
 func (s Services) newWorker() services.Worker {
-	return services.Worker{API: s.API, Exec: fence.Runner(s.Machine.Exec), Inventory: s.Inventory, Node: s.Machine.Node}
+	return services.Worker{API: s.API, Exec: fence.RunnerWithLeaseCheck(s.Machine.Exec), Inventory: s.Inventory, Node: s.Machine.Node}
 }
 
 func (s Services) waitOptions() []services.Option {
@@ -66,7 +66,7 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 				if err := o.WaitForCapacity(ctx); err != nil {
 					return err
 				}
-				return s.pullImages(ctx)
+				return s.pullNexusImagesOnPeers(ctx)
 			},
 		},
 		{
@@ -88,16 +88,16 @@ func (s Services) BeforeDrainSteps(o gate.Outage) []lifecycle.Step {
 			Summary: "wait until the configuration of " + node.Name + " has settled",
 			Help:    "Check the node with cray cfs components describe, and configure it again.",
 			Do: func(ctx context.Context) error {
-				return services.WaitUntilConfigured(ctx, s.CFS, node.XName, s.cfsOptions()...)
+				return services.WaitUntilCFSIdle(ctx, s.CFS, node.XName, s.cfsOptions()...)
 			},
 		})
 	}
 	return steps
 }
 
-// pullImages retries when a worker did not answer, or showed an unknown host key. Such a worker may be in a rebuild itself: it is
+// pullNexusImagesOnPeers retries when a worker did not answer, or showed an unknown host key. Such a worker may be in a rebuild itself: it is
 // skipped once Kubernetes reports it as not ready, and answers after its rebuild.
-func (s Services) pullImages(ctx context.Context) error {
+func (s Services) pullNexusImagesOnPeers(ctx context.Context) error {
 	return lifecycle.Wait(ctx, "Nexus's images on the other workers", 12*s.Machine.PollInterval(), s.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
 		err := services.PullImages(ctx, s.newWorker(), s.Images)
 		if err != nil && areAllUnreachable(err) {
@@ -146,7 +146,7 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 		})
 	}
 	if s.UsesCFS {
-		steps = append(steps, s.ConfiguredStep())
+		steps = append(steps, s.WaitCFSConfiguredStep())
 	}
 	return append(steps, lifecycle.Step{
 		ID: "key-pods", Effect: lifecycle.Read, Timeout: s.stepTimeout(),
@@ -156,8 +156,8 @@ func (s Services) AfterReturnSteps() []lifecycle.Step {
 	})
 }
 
-// ConfiguredStep waits until CFS has configured a node that has booted.
-func (s Services) ConfiguredStep() lifecycle.Step {
+// WaitCFSConfiguredStep waits until CFS has configured a node that has booted.
+func (s Services) WaitCFSConfiguredStep() lifecycle.Step {
 	node := s.Machine.Node
 	return lifecycle.Step{
 		ID: "configured", Effect: lifecycle.Read, Timeout: s.Machine.Timeouts.ForConfiguration() + time.Minute,
@@ -169,10 +169,10 @@ func (s Services) ConfiguredStep() lifecycle.Step {
 	}
 }
 
-// CheckConfigurable refuses a node that CFS would not configure after a reboot (docs-csm, Reboot_NCNs.md).
-func (s Services) CheckConfigurable(ctx context.Context) error {
+// CheckCFSNotFailed refuses a node that CFS would not configure after a reboot (docs-csm, Reboot_NCNs.md).
+func (s Services) CheckCFSNotFailed(ctx context.Context) error {
 	xname := s.Machine.Node.XName
-	if _, _, err := services.CheckConfigured(ctx, s.CFS, xname); errors.Is(err, lifecycle.Precondition) && !s.WaivesCFS {
+	if _, _, err := services.CheckCFSIdle(ctx, s.CFS, xname); errors.Is(err, lifecycle.Precondition) && !s.WaivesCFS {
 		return fmt.Errorf("%w; a boot configures the node again only after: "+
 			"cray cfs components update %s --enabled false --error-count 0", err, xname)
 	}

@@ -20,13 +20,13 @@ func Scripts() map[string]string {
 	files, _ := scripts.ReadDir("scripts") // never fails
 	for _, f := range files {
 		name := "ncn." + strings.TrimSuffix(f.Name(), ".sh")
-		all[name] = Command(name).Script
+		all[name] = ScriptCommand(name).Script
 	}
 	return all
 }
 
-// Command returns the command of a script, such as "ncn.inspect".
-func Command(name string, args ...string) lifecycle.Command {
+// ScriptCommand returns the command of a script, such as "ncn.inspect".
+func ScriptCommand(name string, args ...string) lifecycle.Command {
 	script, _ := scripts.ReadFile("scripts/" + strings.TrimPrefix(name, "ncn.") + ".sh") // a runner refuses a command without a script
 	return lifecycle.Command{Name: name, Script: string(script), Args: args}
 }

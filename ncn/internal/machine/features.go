@@ -28,8 +28,8 @@ func (f Features) Has(feature string) bool { return slices.Contains(f, feature) 
 
 // Features asks the node for its features.
 func (m Machine) Features(ctx context.Context) (Features, error) {
-	out, err := Probe(ctx, func(ctx context.Context) (lifecycle.Result, error) {
-		return m.Run(ctx, Command("ncn.features"))
+	out, err := QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) {
+		return m.Run(ctx, ScriptCommand("ncn.features"))
 	})
 	if err != nil {
 		return nil, err
@@ -37,9 +37,9 @@ func (m Machine) Features(ctx context.Context) (Features, error) {
 	return strings.Fields(string(out.Stdout)), nil
 }
 
-// FindMaster returns a master, this node included, whose features match. If there is none, the error
+// FindMasterByFeatures returns a master, this node included, whose features match. If there is none, the error
 // is that of a master that did not answer, or nil.
-func (m Machine) FindMaster(ctx context.Context, inventory lifecycle.Inventory, match func(Features) bool) (*Machine, error) {
+func (m Machine) FindMasterByFeatures(ctx context.Context, inventory lifecycle.Inventory, match func(Features) bool) (*Machine, error) {
 	nodes, err := inventory.Nodes(ctx)
 	for _, n := range nodes {
 		if n.Role != lifecycle.Master {

@@ -50,7 +50,7 @@ func (id Identity) InstalledAt() time.Time {
 func (m Machine) CheckReachable(ctx context.Context) error {
 	id, err := m.Inspect(ctx)
 	if err == nil && id.XName == "" && m.Node.XName != "" { // its first boot has failed
-		return m.CheckMatches(id)
+		return m.CheckXNameAndUUID(id)
 	}
 	return err
 }
@@ -65,13 +65,13 @@ func (m Machine) CheckUnreachable(ctx context.Context) error {
 
 // Inspect asks whichever machine answers for its identity.
 func (m Machine) Inspect(ctx context.Context) (Identity, error) {
-	id, err := m.InspectWith(ctx, Command("ncn.inspect"))
-	return id, m.addAdvice(err)
+	id, err := m.ReadIdentityWithCommand(ctx, ScriptCommand("ncn.inspect"))
+	return id, m.addAdviceToError(err)
 }
 
-// InspectWith is Inspect with the caller's choice of host keys in cmd, and adds no advice to errors.
-func (m Machine) InspectWith(ctx context.Context, cmd lifecycle.Command) (Identity, error) {
-	out, err := Probe(ctx, func(ctx context.Context) (lifecycle.Result, error) { return m.Exec.Run(ctx, m.Node, cmd) })
+// ReadIdentityWithCommand is Inspect with the caller's choice of host keys in cmd, and adds no advice to errors.
+func (m Machine) ReadIdentityWithCommand(ctx context.Context, cmd lifecycle.Command) (Identity, error) {
+	out, err := QueryWithTimeout(ctx, func(ctx context.Context) (lifecycle.Result, error) { return m.Exec.Run(ctx, m.Node, cmd) })
 	if err != nil {
 		return Identity{}, err
 	}
@@ -83,8 +83,8 @@ func (m Machine) InspectWith(ctx context.Context, cmd lifecycle.Command) (Identi
 // ProbeTimeout limits one question to a node.
 const ProbeTimeout = 2 * time.Minute
 
-// Probe runs a read-only query with ProbeTimeout. A node that hangs is reported as Unavailable.
-func Probe[T any](ctx context.Context, ask func(context.Context) (T, error)) (T, error) {
+// QueryWithTimeout runs a read-only query with ProbeTimeout. A node that hangs is reported as Unavailable.
+func QueryWithTimeout[T any](ctx context.Context, ask func(context.Context) (T, error)) (T, error) {
 	limited, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
 	answer, err := ask(limited)
@@ -118,8 +118,8 @@ func parseIdentity(out []byte) (Identity, error) {
 	return id, nil
 }
 
-// CheckMatches refuses a machine other than the planned one. The runner has checked the host key; CheckMatches compares the xname and the DMI UUID, which are independent of the key and of each other (I2). A node without an xname in the inventory needs neither, and cannot be erased.
-func (m Machine) CheckMatches(id Identity) error {
+// CheckXNameAndUUID refuses a machine other than the planned one. The runner has checked the host key; CheckXNameAndUUID compares the xname and the DMI UUID, which are independent of the key and of each other (I2). A node without an xname in the inventory needs neither, and cannot be erased.
+func (m Machine) CheckXNameAndUUID(id Identity) error {
 	switch {
 	case m.Node.XName != "" && (id.XName == "" || id.UUID == ""):
 		return lifecycle.Precondition.Errorf(
@@ -135,37 +135,37 @@ func (m Machine) CheckMatches(id Identity) error {
 	return nil
 }
 
-// Identify is Inspect followed by CheckMatches.
-func (m Machine) Identify(ctx context.Context) (Identity, error) {
+// ReadVerifiedIdentity is Inspect followed by CheckXNameAndUUID.
+func (m Machine) ReadVerifiedIdentity(ctx context.Context) (Identity, error) {
 	id, err := m.Inspect(ctx)
 	if err == nil {
-		err = m.CheckMatches(id)
+		err = m.CheckXNameAndUUID(id)
 	}
 	return id, err
 }
 
 // CheckIdentity refuses if another machine than the plan's answers.
 func (m Machine) CheckIdentity(ctx context.Context) error {
-	_, err := m.Identify(ctx)
+	_, err := m.ReadVerifiedIdentity(ctx)
 	return err
 }
 
 // CheckSameBoot is CheckIdentity for steps before the plan's own reboot: the node must not have
 // rebooted since planning.
 func (m Machine) CheckSameBoot(ctx context.Context) error {
-	id, err := m.Identify(ctx)
+	id, err := m.ReadVerifiedIdentity(ctx)
 	if err == nil && id.Boot != m.BootID {
 		return lifecycle.Precondition.Errorf("the node was rebooted since the plan was made; make a new plan")
 	}
 	return err
 }
 
-// IdentifyStep runs CheckSameBoot, and then the further checks.
-func (m Machine) IdentifyStep(further ...step.Check) lifecycle.Step {
+// VerifyIdentityStep runs CheckSameBoot, and then the further checks.
+func (m Machine) VerifyIdentityStep(further ...step.Check) lifecycle.Step {
 	return lifecycle.Step{
 		ID: "identify", Effect: lifecycle.Read,
 		Summary: "check that the machine that answers is " + m.Node.XName + ", as it was when the plan was made",
 		Help:    "If another machine answers, look for a swapped cable or a reused address.",
-		Do:      step.All(m.CheckSameBoot, step.All(further...)),
+		Do:      step.ChainChecks(m.CheckSameBoot, step.ChainChecks(further...)),
 	}
 }

@@ -35,10 +35,10 @@ func (m Machine) Peer(node lifecycle.Node) Machine {
 // Run runs a command, and adds advice to its error.
 func (m Machine) Run(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	out, err := m.Exec.Run(ctx, m.Node, cmd)
-	return out, m.addAdvice(err)
+	return out, m.addAdviceToError(err)
 }
 
-func (m Machine) addAdvice(err error) error {
+func (m Machine) addAdviceToError(err error) error {
 	switch {
 	case errors.As(err, new(*lifecycle.ExitError)):
 		return fmt.Errorf("a command on %s failed: %w", m.Node.Name, err)
@@ -48,17 +48,17 @@ func (m Machine) addAdvice(err error) error {
 	return err
 }
 
-// RunFenced is Run unless another driver has taken the run over (I6).
-func (m Machine) RunFenced(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
+// RunWithLeaseCheck is Run unless another driver has taken the run over (I6).
+func (m Machine) RunWithLeaseCheck(ctx context.Context, cmd lifecycle.Command) (lifecycle.Result, error) {
 	if err := lifecycle.CheckLease(ctx); err != nil {
 		return lifecycle.Result{}, err
 	}
 	return m.Run(ctx, cmd)
 }
 
-// RunScript is RunFenced for a script whose output does not matter.
+// RunScript is RunWithLeaseCheck for a script whose output does not matter.
 func (m Machine) RunScript(ctx context.Context, script string, args ...string) error {
-	_, err := m.RunFenced(ctx, Command(script, args...))
+	_, err := m.RunWithLeaseCheck(ctx, ScriptCommand(script, args...))
 	return err
 }
 
@@ -69,18 +69,18 @@ const (
 	S3Balancer = "s3-balancer" // haproxy and keepalived, which hold the S3 address
 )
 
-// HasResource reports whether the node has one of the files and services of has-resource.sh.
-func (m Machine) HasResource(ctx context.Context, what string) (bool, error) {
-	out, err := m.Run(ctx, Command("ncn.has-resource", what))
+// HasFileOrService reports whether the node has one of the files and services of has-resource.sh.
+func (m Machine) HasFileOrService(ctx context.Context, what string) (bool, error) {
+	out, err := m.Run(ctx, ScriptCommand("ncn.has-resource", what))
 	return err == nil && strings.TrimSpace(string(out.Stdout)) == "yes", err
 }
 
-// WaitForResource waits until a service that was just started works. A kubelet needs up to 5 minutes to
+// WaitForFileOrService waits until a service that was just started works. A kubelet needs up to 5 minutes to
 // start a container that has crashed.
-func (m Machine) WaitForResource(ctx context.Context, what, advice string) error {
+func (m Machine) WaitForFileOrService(ctx context.Context, what, advice string) error {
 	return lifecycle.Wait(ctx, what+" on "+m.Node.Name, m.PollInterval(), 10*time.Minute,
 		func(ctx context.Context) (bool, string, error) {
-			ok, err := m.HasResource(ctx, what)
+			ok, err := m.HasFileOrService(ctx, what)
 			return ok, advice, err
 		})
 }

@@ -84,9 +84,9 @@ func TestInspectScript(t *testing.T) {
 			require.Equal(t, tt.want, got)
 
 			var m Machine
-			require.NoError(t, m.CheckMatches(got))
+			require.NoError(t, m.CheckXNameAndUUID(got))
 			m.Node.XName = "x"
-			require.Equal(t, tt.name == "CSM", m.CheckMatches(got) == nil)
+			require.Equal(t, tt.name == "CSM", m.CheckXNameAndUUID(got) == nil)
 		})
 	}
 }

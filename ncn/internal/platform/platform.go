@@ -61,14 +61,14 @@ type Node struct {
 	RenewsSessions          bool   // the site has a command for the iSCSI clients
 }
 
-// Detect reads the facts, given Facts.IsOutOfService. A node that is out has no clients, and none of its scripts
+// DetectFeatures reads the facts, given Facts.IsOutOfService. A node that is out has no clients, and none of its scripts
 // is run before the outage.
-func (n Node) Detect(ctx context.Context) (f Facts, err error) {
+func (n Node) DetectFeatures(ctx context.Context) (f Facts, err error) {
 	role, answers := n.Machine.Node.Role, n.Machine.BootID != ""
 	f.IsOutOfService = n.Facts.IsOutOfService
 	if role == lifecycle.Master {
 		if n.Erases && !n.HasDocsPackage {
-			source, _ := n.Machine.FindMaster(ctx, n.Inventory, docs.HasPackage) // checkDocs reports a failure
+			source, _ := n.Machine.FindMasterByFeatures(ctx, n.Inventory, docs.HasDocsRPM) // checkDocsPackageAvailable reports a failure
 			f.DocsOnMaster = source != nil
 		}
 		return f, ctx.Err()
@@ -104,12 +104,12 @@ func (n Node) readLabels(ctx context.Context) (map[string]string, error) {
 // UsesCilium reports whether Cilium has replaced Weave (docs-csm, pull 5670).
 func UsesCilium(ctx context.Context, api bss.API) (bool, error) {
 	global, err := api.Get(ctx, bss.Global)
-	cni, _ := bss.GetMeta(global, "k8s-primary-cni")
+	cni, _ := bss.GetMetaData(global, "k8s-primary-cni")
 	return cni == "cilium", err
 }
 
-// CheckNotExcluded refuses a node that the site has excluded with a label of CSM's upgrade framework.
-func (n Node) CheckNotExcluded(ctx context.Context) error {
+// CheckNoExclusionLabel refuses a node that the site has excluded with a label of CSM's upgrade framework.
+func (n Node) CheckNoExclusionLabel(ctx context.Context) error {
 	if n.Machine.Node.Role == lifecycle.Storage {
 		return nil
 	}
@@ -134,14 +134,14 @@ func (n Node) CheckPrerequisites(ctx context.Context) (all error) {
 	}{
 		{CheckDVS, n.Facts.DVS, n.checkDVSCapacity},
 		{CheckISCSITargets, n.Facts.ISCSI && !n.Facts.IsOutOfService, n.checkISCSICapacity},
-		{CheckISCSISessions, n.Erases && n.Facts.ISCSIClients, n.checkSessions},
-		{CheckHooks, n.Erases && role == lifecycle.Worker, n.checkHooks},
+		{CheckISCSISessions, n.Erases && n.Facts.ISCSIClients, n.checkISCSISessionRenewal},
+		{CheckHooks, n.Erases && role == lifecycle.Worker, n.checkNoCustomArgoHooks},
 		{CheckImageRole, n.Erases && role != lifecycle.Storage, n.checkImageRole},
-		{CheckReleaseUpgrade, n.Erases, step.All(n.checkNoUpgradeMarker, n.checkReleasePrepared)},
-		{"", n.Erases && role == lifecycle.Master, n.checkEtcdOperator},
-		{"", n.Erases && role == lifecycle.Master, n.checkDocs},
-		{"", n.Erases && role == lifecycle.Storage, n.checkSpireScript},
-		{"", n.Erases && role == lifecycle.Storage, n.checkCephImages},
+		{CheckReleaseUpgrade, n.Erases, step.ChainChecks(n.checkNoUpgradeMarker, n.checkClusterPreparedForRelease)},
+		{"", n.Erases && role == lifecycle.Master, n.checkNoLegacyEtcdClusters},
+		{"", n.Erases && role == lifecycle.Master, n.checkDocsPackageAvailable},
+		{"", n.Erases && role == lifecycle.Storage, n.checkMasterHasSpireScript},
+		{"", n.Erases && role == lifecycle.Storage, n.checkCephImagesNotLocal},
 	} {
 		if !c.applies || n.IsWaived(c.waiver) {
 			continue

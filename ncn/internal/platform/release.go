@@ -23,8 +23,8 @@ import (
 // of customized images. 0.4.x is of CSM 1.4, 5.x of 1.5, 6.x of 1.6.
 var imageVersion = regexp.MustCompile(`(?:kubernetes|storage-ceph)-(?:0\.)?([1-9])\.\d`)
 
-// readRelease returns 6 for an image of CSM 1.6, and 0 if the image's path and name do not tell.
-func (n Node) readRelease(ctx context.Context, image string) (int, error) {
+// csmReleaseOfImage returns 6 for an image of CSM 1.6, and 0 if the image's path and name do not tell.
+func (n Node) csmReleaseOfImage(ctx context.Context, image string) (int, error) {
 	switch parts := strings.Split(image, "/"); {
 	case strings.HasPrefix(image, boot.OldImages):
 		return 2, nil
@@ -81,25 +81,25 @@ func (n Node) checkImageRole(ctx context.Context) error {
 	return err
 }
 
-// checkReleasePrepared refuses the first image of a newer release, until CSM's scripts have prepared
+// checkClusterPreparedForRelease refuses the first image of a newer release, until CSM's scripts have prepared
 // the cluster. They record that since CSM 1.5. Since 1.6, the services come before the nodes.
 // The scripts run on ncn-m001, and their records are lost with its system.
-func (n Node) checkReleasePrepared(ctx context.Context) error {
+func (n Node) checkClusterPreparedForRelease(ctx context.Context) error {
 	if n.NextImage == n.RunningImage || n.Facts.IsOutOfService && n.Machine.Node.Name == files.M001 {
 		return nil
 	}
-	next, err := n.readRelease(ctx, n.NextImage)
+	next, err := n.csmReleaseOfImage(ctx, n.NextImage)
 	if err != nil || next < 5 {
 		return err
 	}
-	if newest, err := n.readNewestRelease(ctx, next); err != nil || newest == 0 || newest >= next {
+	if newest, err := n.newestRunningCSMRelease(ctx, next); err != nil || newest == 0 || newest >= next {
 		return err
 	}
 	scripts := "prerequisites.sh"
 	if next >= 6 {
 		scripts += " and csm-upgrade.sh"
 	}
-	prepared, err := n.Machine.FindMaster(ctx, n.Inventory, func(f machine.Features) bool {
+	prepared, err := n.Machine.FindMasterByFeatures(ctx, n.Inventory, func(f machine.Features) bool {
 		has := func(mark string) bool {
 			prefix := fmt.Sprintf("%s-1.%d.", mark, next)
 			return slices.ContainsFunc(f, func(s string) bool { return strings.HasPrefix(s, prefix) })
@@ -113,15 +113,15 @@ func (n Node) checkReleasePrepared(ctx context.Context) error {
 		"run %s of docs-csm first", next, scripts)
 }
 
-// readNewestRelease returns the newest release that any node runs. The search stops at the release enough.
-func (n Node) readNewestRelease(ctx context.Context, enough int) (newest int, err error) {
+// newestRunningCSMRelease returns the newest release that any node runs. The search stops at the release enough.
+func (n Node) newestRunningCSMRelease(ctx context.Context, enough int) (newest int, err error) {
 	nodes, err := n.Inventory.Nodes(ctx)
 	if err != nil {
 		return 0, err
 	}
 	for _, node := range nodes {
 		image, _ := boot.RunningImage(ctx, n.Machine.Peer(node)) // a node that does not answer tells nothing
-		release, err := n.readRelease(ctx, image)
+		release, err := n.csmReleaseOfImage(ctx, image)
 		if newest = max(newest, release); err != nil || newest >= enough {
 			return newest, err
 		}
@@ -133,22 +133,22 @@ func (n Node) readNewestRelease(ctx context.Context, enough int) (newest int, er
 func (n Node) checkNoUpgradeMarker(ctx context.Context) error {
 	const marker = "touch /etc/cray/kubernetes/upgrade"
 	e, err := n.BSS.Get(ctx, n.Machine.Node.XName)
-	if commands, _ := bss.GetUser(e, "runcmd"); strings.Contains(fmt.Sprint(commands), marker) {
+	if commands, _ := bss.GetUserData(e, "runcmd"); strings.Contains(fmt.Sprint(commands), marker) {
 		return lifecycle.Precondition.Errorf("runcmd in BSS has %q, so the node may install an old Kubernetes; "+
 			"finish CSM's release upgrade, up to its cleanup.sh", marker)
 	}
 	return err
 }
 
-// checkEtcdOperator refuses an image whose Kubernetes cannot run the old operator of etcd.
-func (n Node) checkEtcdOperator(ctx context.Context) error {
+// checkNoLegacyEtcdClusters refuses an image whose Kubernetes cannot run the old operator of etcd.
+func (n Node) checkNoLegacyEtcdClusters(ctx context.Context) error {
 	if n.NextImage == n.RunningImage {
 		return nil
 	}
-	if next, err := n.readRelease(ctx, n.NextImage); err != nil || next < 5 {
+	if next, err := n.csmReleaseOfImage(ctx, n.NextImage); err != nil || next < 5 {
 		return err
 	}
-	clusters, err := n.listObjects(ctx, kube.ObjectQuery{
+	clusters, err := n.listOptionalKubeObjects(ctx, kube.ObjectQuery{
 		Group: "etcd.database.coreos.com", Version: "v1beta2", Resource: "etcdclusters",
 	})
 	if len(clusters) > 0 {
@@ -158,20 +158,20 @@ func (n Node) checkEtcdOperator(ctx context.Context) error {
 	return err
 }
 
-// checkDocs refuses a master if a promotion or a post-upgrade would lack its script.
-func (n Node) checkDocs(ctx context.Context) error {
+// checkDocsPackageAvailable refuses a master if a promotion or a post-upgrade would lack its script.
+func (n Node) checkDocsPackageAvailable(ctx context.Context) error {
 	if n.HasDocsPackage || n.Facts.DocsOnMaster {
 		return nil
 	}
 	if n.InUpgrade {
-		source, err := n.Machine.FindMaster(ctx, n.Inventory, docs.HasPackage)
+		source, err := n.Machine.FindMasterByFeatures(ctx, n.Inventory, docs.HasDocsRPM)
 		if source != nil {
 			return nil
 		}
 		return cmp.Or(err, lifecycle.Precondition.Errorf("rebuilt masters need the scripts of docs-csm, and %s", docs.Missing))
 	}
 	global, err := n.BSS.Get(ctx, bss.Global)
-	if first, _ := bss.GetMeta(global, "first-master-hostname"); err != nil || first != n.Machine.Node.Name {
+	if first, _ := bss.GetMetaData(global, "first-master-hostname"); err != nil || first != n.Machine.Node.Name {
 		return err
 	}
 	nodes, err := n.Inventory.Nodes(ctx)
@@ -186,10 +186,10 @@ func (n Node) checkDocs(ctx context.Context) error {
 	return cmp.Or(err, ctx.Err(), lifecycle.Precondition.Errorf("the promotion of another master needs docs-csm, and %s", docs.Missing))
 }
 
-// checkSpireScript refuses a storage node that could not join Spire again.
-func (n Node) checkSpireScript(ctx context.Context) error {
+// checkMasterHasSpireScript refuses a storage node that could not join Spire again.
+func (n Node) checkMasterHasSpireScript(ctx context.Context) error {
 	hasMasters := false
-	master, err := n.Machine.FindMaster(ctx, n.Inventory, func(f machine.Features) bool {
+	master, err := n.Machine.FindMasterByFeatures(ctx, n.Inventory, func(f machine.Features) bool {
 		hasMasters = true
 		return f.Has(machine.SpireScript)
 	})
@@ -200,13 +200,13 @@ func (n Node) checkSpireScript(ctx context.Context) error {
 		"which joins the node to Spire; install the package platform-utils")
 }
 
-// checkCephImages refuses an image of CSM 1.4 or later while Ceph's images are only in the registries
+// checkCephImagesNotLocal refuses an image of CSM 1.4 or later while Ceph's images are only in the registries
 // of the storage nodes (docs-csm 1.4, Stage_0_Prerequisites.md).
-func (n Node) checkCephImages(ctx context.Context) error {
+func (n Node) checkCephImagesNotLocal(ctx context.Context) error {
 	if !strings.HasPrefix(n.NextImage, boot.NewImages) || strings.HasPrefix(n.NextImage, boot.NewImages+"ceph/") {
 		return nil
 	}
-	images, err := n.Ceph.ListImages(ctx, n.Machine.Node.Name)
+	images, err := n.Ceph.ListContainerImages(ctx, n.Machine.Node.Name)
 	if at := slices.IndexFunc(images, func(image string) bool { return strings.HasPrefix(image, "localhost") }); at >= 0 {
 		return lifecycle.Precondition.Errorf("Ceph uses the local image %.200s, which the rebuilt node would lack; move the "+
 			"images to Nexus with ceph-upgrade-tool.py and redeploy_monitoring_stack_to_nexus.sh of docs-csm", images[at])

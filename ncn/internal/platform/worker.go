@@ -18,16 +18,16 @@ import (
 const minServers = 2
 
 func (n Node) checkDVSCapacity(ctx context.Context) error {
-	return n.checkServers(ctx, machine.DVS, n.MaxConcurrent)
+	return n.checkEnoughServingWorkers(ctx, machine.DVS, n.MaxConcurrent)
 }
 
 func (n Node) checkISCSICapacity(ctx context.Context) error {
-	return n.checkServers(ctx, machine.ISCSITarget, n.MaxConcurrent)
+	return n.checkEnoughServingWorkers(ctx, machine.ISCSITarget, n.MaxConcurrent)
 }
 
-// checkServers refuses unless minServers stay while width workers are out.
-func (n Node) checkServers(ctx context.Context, feature string, width int) error {
-	serving, busy, err := n.countServers(ctx, feature)
+// checkEnoughServingWorkers refuses unless minServers stay while width workers are out.
+func (n Node) checkEnoughServingWorkers(ctx context.Context, feature string, width int) error {
+	serving, busy, err := n.countServingWorkers(ctx, feature)
 	spare := max(width, 1) - 1
 	if err != nil || serving+min(busy, spare) >= minServers+spare {
 		return err
@@ -43,8 +43,8 @@ func (n Node) checkServers(ctx context.Context, feature string, width int) error
 		minServers+spare, what, serving, advice)
 }
 
-// countServers counts the other workers that serve, and those that a run has taken out of service.
-func (n Node) countServers(ctx context.Context, feature string) (serving, busy int, err error) {
+// countServingWorkers counts the other workers that serve, and those that a run has taken out of service.
+func (n Node) countServingWorkers(ctx context.Context, feature string) (serving, busy int, err error) {
 	nodes, err := n.Inventory.Nodes(ctx)
 	if err != nil {
 		return 0, 0, err
@@ -78,8 +78,8 @@ func (n Node) countServers(ctx context.Context, feature string) (serving, busy i
 	return serving, busy, ctx.Err()
 }
 
-// checkSessions refuses to leave iSCSI clients with sessions to a target whose LUNs get new numbers.
-func (n Node) checkSessions(context.Context) error {
+// checkISCSISessionRenewal refuses to leave iSCSI clients with sessions to a target whose LUNs get new numbers.
+func (n Node) checkISCSISessionRenewal(context.Context) error {
 	if n.RenewsSessions {
 		return nil
 	}
@@ -87,15 +87,15 @@ func (n Node) checkSessions(context.Context) error {
 		"again; add a command named %s after each node, which runs iscsi_post_rollout.sh on them", CheckISCSISessions)
 }
 
-// checkHooks refuses a site that has added steps to CSM's workflow, because only Argo can run them.
-func (n Node) checkHooks(ctx context.Context) error {
+// checkNoCustomArgoHooks refuses a site that has added steps to CSM's workflow, because only Argo can run them.
+func (n Node) checkNoCustomArgoHooks(ctx context.Context) error {
 	ofCSM := []string{ // docs-csm 1.3 to 1.6, workflows/ncn/hooks
 		"check-dvs-services", "cos-prechecks-for-worker-reboots", "ensure-critical-pods-are-running",
 		"ensure-csm-rpms-installed", "ensure-etcd-pods-are-healthy", "ensure-pg-pods-are-healthy", "force-time-sync",
 		"install-csi", "move-critical-singleton-pods", "update-bss-no-wipe", "update-node-label",
 		"wait-for-cfs-after-rebuild",
 	}
-	hooks, err := n.listObjects(ctx, kube.ObjectQuery{
+	hooks, err := n.listOptionalKubeObjects(ctx, kube.ObjectQuery{
 		Group: "cray-nls.hpe.com", Version: "v1", Resource: "hooks", Namespace: "argo",
 	})
 	var foreign []string
@@ -113,8 +113,8 @@ func (n Node) checkHooks(ctx context.Context) error {
 	return err
 }
 
-// listObjects returns no objects for a resource that the cluster does not have.
-func (n Node) listObjects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
+// listOptionalKubeObjects returns no objects for a resource that the cluster does not have.
+func (n Node) listOptionalKubeObjects(ctx context.Context, q kube.ObjectQuery) ([]kube.Object, error) {
 	list, err := n.Kube.Objects(ctx, q)
 	if errors.Is(err, lifecycle.NotFound) {
 		return nil, nil
@@ -145,9 +145,9 @@ func (n Node) BeforeOutageSteps() (steps []lifecycle.Step) {
 	return steps
 }
 
-// AfterDrainSteps returns the wait for other servers. The node is cordoned by then, so that two runs
+// WaitForServingWorkersSteps returns the wait for other servers. The node is cordoned by then, so that two runs
 // cannot count on each other's nodes.
-func (n Node) AfterDrainSteps() []lifecycle.Step {
+func (n Node) WaitForServingWorkersSteps() []lifecycle.Step {
 	var features []string
 	if n.Facts.DVS && !n.IsWaived(CheckDVS) {
 		features = append(features, machine.DVS)
@@ -161,7 +161,7 @@ func (n Node) AfterDrainSteps() []lifecycle.Step {
 	return []lifecycle.Step{n.waitStep("other-servers", "two other workers to serve the compute nodes",
 		n.Machine.Timeouts.ForCapacity(), func(ctx context.Context) (bool, string, error) {
 			for _, feature := range features {
-				if err := n.checkServers(ctx, feature, 1); errors.Is(err, lifecycle.Precondition) {
+				if err := n.checkEnoughServingWorkers(ctx, feature, 1); errors.Is(err, lifecycle.Precondition) {
 					return false, err.Error(), lifecycle.SafePoint(ctx)
 				} else if err != nil {
 					return false, "", err
@@ -171,8 +171,8 @@ func (n Node) AfterDrainSteps() []lifecycle.Step {
 		})}
 }
 
-// AfterBootSteps returns the steps for a node that CFS has configured.
-func (n Node) AfterBootSteps() []lifecycle.Step {
+// WaitForISCSITargetSteps returns the steps for a node that CFS has configured.
+func (n Node) WaitForISCSITargetSteps() []lifecycle.Step {
 	if !n.Facts.ISCSI || n.IsWaived(CheckISCSITargets) {
 		return nil
 	}

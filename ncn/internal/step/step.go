@@ -23,8 +23,8 @@ const (
 // Check is a precondition. It changes nothing on the cluster.
 type Check = func(context.Context) error
 
-// All returns a check that makes the checks in order, up to the first refusal. It skips nil checks.
-func All(checks ...Check) Check {
+// ChainChecks returns a check that makes the checks in order, up to the first refusal. It skips nil checks.
+func ChainChecks(checks ...Check) Check {
 	return func(ctx context.Context) error {
 		for _, check := range checks {
 			if check == nil {
@@ -38,8 +38,8 @@ func All(checks ...Check) Check {
 	}
 }
 
-// EndDryRun is a check that ends a list in a dry run, because the rest depends on earlier steps.
-func EndDryRun(ctx context.Context) error {
+// SkipRestInDryRun is a check that ends a list in a dry run, because the rest depends on earlier steps.
+func SkipRestInDryRun(ctx context.Context) error {
 	if lifecycle.InDryRun(ctx) {
 		return lifecycle.NotYet
 	}
@@ -52,8 +52,8 @@ func RunID(ctx context.Context) string {
 	return e.Run
 }
 
-// WasBegun reports whether the current step has an intent without a result.
-func WasBegun(ctx context.Context) bool {
+// WasBegunWithoutResult reports whether the current step has an intent without a result.
+func WasBegunWithoutResult(ctx context.Context) bool {
 	e, _ := lifecycle.ExecutionFrom(ctx)
 	return e.Begun
 }
@@ -69,8 +69,8 @@ func Succeeded(ctx context.Context, step string) bool {
 	return o == lifecycle.OutcomeDone || o == lifecycle.OutcomeFound
 }
 
-// Failed reports whether one of the steps has failed by itself, and not because the run was canceled.
-func Failed(ctx context.Context, steps ...string) bool {
+// AnyFailed reports whether one of the steps has failed by itself, and not because the run was canceled.
+func AnyFailed(ctx context.Context, steps ...string) bool {
 	return slices.ContainsFunc(steps, func(step string) bool {
 		r := lifecycle.LastRecord(ctx, step)
 		return r.Outcome == lifecycle.OutcomeFailed && r.Kind != lifecycle.Canceled
@@ -81,7 +81,7 @@ func Failed(ctx context.Context, steps ...string) bool {
 func HasFailedPermanently(ctx context.Context, steps ...string) bool {
 	final := []lifecycle.Kind{lifecycle.Timeout, lifecycle.Precondition, lifecycle.Denied}
 	return slices.ContainsFunc(steps, func(step string) bool {
-		return Failed(ctx, step) && slices.Contains(final, lifecycle.LastRecord(ctx, step).Kind)
+		return AnyFailed(ctx, step) && slices.Contains(final, lifecycle.LastRecord(ctx, step).Kind)
 	})
 }
 
