@@ -27,7 +27,7 @@ const (
 	setIDBits         = 0o6000  // set-user-ID and set-group-ID bits of a Mode
 )
 
-// ValidateTar reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its entries. Check returns a Precondition error for everything that is harmful or ambiguous when the tar is unpacked:
+// ValidateTar reads a plain tar (POSIX.1-2001 pax, ustar or GNU) to its end, and returns its entries. ValidateTar returns a Precondition error for everything that is harmful or ambiguous when the tar is unpacked:
 //
 //   - absolute paths, "..", duplicates, and entries beneath a link or a file
 //   - links that lead out of the archive (but see [AllowLinksTo])

@@ -93,7 +93,7 @@ type Entry struct {
 }
 
 // LoadManifest returns the manifest of the backup under prefix, after checking that it is undamaged and belongs to that host and run. The
-// manifest of a sealed backup lists no entries. Load does not read the archive: use [Verify] to check a backup.
+// manifest of a sealed backup lists no entries. LoadManifest does not read the archive: use [Verify] to check a backup.
 //
 // Errors: NotFound when there is no complete backup, Precondition for a manifest that is damaged, of another host or written by a
 // newer version, Invalid for a malformed prefix, and the store's own.

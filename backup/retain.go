@@ -50,11 +50,11 @@ type RetentionResult struct {
 //
 // Damaged and unfinished backups are removed only with DropDamaged and DropUnfinished. Unverified backups are never removed. Only good backups count for KeepLast, and the newest good backup is always kept. A good backup with a time in the future is kept, and does not count. If no backup is good, none is removed, because a damaged backup may be all that is left.
 //
-// Retain does not inspect the content: a backup of an erased node whose files were not restored yet is good too. Until the restore, list the backup that has the files in RetentionPolicy.Prefixes.
+// ApplyRetentionPolicy does not inspect the content: a backup of an erased node whose files were not restored yet is good too. Until the restore, list the backup that has the files in RetentionPolicy.Prefixes.
 //
-// Like [Remove], Retain removes the manifest before the archive. A crash in between leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished removes it later.
+// Like [Remove], ApplyRetentionPolicy removes the manifest before the archive. A crash in between leaves an archive without a manifest. All functions ignore that archive, and DropUnfinished removes it later.
 //
-// Errors: Invalid for bad arguments and for the zero RetentionPolicy; Precondition, together with the results, when no backup is good; and those of the store. After an error during verification, nothing was removed. After an error during removal, Removed tells which backups are gone. Retain can be called again after any error.
+// Errors: Invalid for bad arguments and for the zero RetentionPolicy; Precondition, together with the results, when no backup is good; and those of the store. After an error during verification, nothing was removed. After an error during removal, Removed tells which backups are gone. ApplyRetentionPolicy can be called again after any error.
 func ApplyRetentionPolicy(ctx context.Context, store Store, host string, keep RetentionPolicy, opts ...Option) ([]RetentionResult, error) {
 	all, err := applyRetention(ctx, store, host, keep, newOptions(opts))
 	return all, lifecycle.Wrap(err, "backup.ApplyRetentionPolicy", host)

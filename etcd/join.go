@@ -7,9 +7,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// AddMemberIfAbsent adds an unstarted member with that peer URL, and returns it. old is the node's previous member ID, or 0. If a member with a different ID has the peer URL, the node has already joined: Join returns that member and adds nothing.
+// AddMemberIfAbsent adds an unstarted member with that peer URL, and returns it. old is the node's previous member ID, or 0. If a member with a different ID has the peer URL, the node has already joined: AddMemberIfAbsent returns that member and adds nothing.
 //
-// Join proceeds while other voters are down, as long as the cluster keeps its quorum with one more voter, because a node without data must be able to rejoin. Otherwise Join waits for those voters.
+// AddMemberIfAbsent proceeds while other voters are down, as long as the cluster keeps its quorum with one more voter, because a node without data must be able to rejoin. Otherwise AddMemberIfAbsent waits for those voters.
 //
 // The data directory of the new member must be empty when the member starts.
 //

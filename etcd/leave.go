@@ -7,7 +7,7 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// RemoveMemberSafely removes the member with m's ID and peer URL. m must come from [FindMember]. If the member has already left, Leave does nothing. While other members are unhealthy, Leave waits for them and removes nothing.
+// RemoveMemberSafely removes the member with m's ID and peer URL. m must come from [FindMember]. If the member has already left, RemoveMemberSafely does nothing. While other members are unhealthy, RemoveMemberSafely waits for them and removes nothing.
 //
 // After Leave, the member's data is unusable: erase it before etcd starts on that node again.
 //

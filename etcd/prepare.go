@@ -7,9 +7,9 @@ import (
 	"github.com/ncnkit/lifecycle"
 )
 
-// PrepareMemberRejoin prepares a node to rejoin the cluster: Prepare removes the node's member, calls stop to stop etcd on the node, and adds the peer URL as an unstarted member. This is PUT /etcd/{hostname}/prepare of the NCN lifecycle API. A rebuild that takes half an hour should instead call [RemoveMemberSafely] right before the disk is erased, and [AddMemberIfAbsent] right before power-on.
+// PrepareMemberRejoin prepares a node to rejoin the cluster: PrepareMemberRejoin removes the node's member, calls stop to stop etcd on the node, and adds the peer URL as an unstarted member. This is PUT /etcd/{hostname}/prepare of the NCN lifecycle API. A rebuild that takes half an hour should instead call [RemoveMemberSafely] right before the disk is erased, and [AddMemberIfAbsent] right before power-on.
 //
-// If the node's member has already left or has not started, Prepare does only the remaining steps. stop must succeed when etcd is already stopped.
+// If the node's member has already left or has not started, PrepareMemberRejoin does only the remaining steps. stop must succeed when etcd is already stopped.
 //
 // Errors: those of [FindMember] except NotFound, those of [RemoveMemberSafely] and [AddMemberIfAbsent], and those of stop.
 func PrepareMemberRejoin(ctx context.Context, c Cluster, name, peer string, stop func(context.Context) error, opts ...Option) (Member, error) {

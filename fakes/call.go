@@ -74,7 +74,7 @@ func (c *Cluster) currentHooks() (before, after func(Call) error) {
 	return c.hooks.before, c.hooks.after
 }
 
-// runCallUnderLock executes a call to the cluster, with hooks and faults. runCall holds the lock during the effect, and records the call. The effect may set the call's Detail.
+// runCallUnderLock executes a call to the cluster, with hooks and faults. runCallUnderLock holds the lock during the effect, and records the call. The effect may set the call's Detail.
 func (c *Cluster) runCallUnderLock(ctx context.Context, call Call, effect func(*Call) error) error {
 	call.By, _ = lifecycle.ExecutionFrom(ctx)
 	return c.runWithFaults(ctx, call, func(call *Call) error { return c.applyCallEffect(call, effect) })
@@ -190,7 +190,7 @@ func (c *Cluster) newModelEnv() simenv.Env {
 	return simenv.Env{Locker: &c.mu, Clock: &c.clock, RunCall: c.runModelCall, AddViolation: c.addViolation}
 }
 
-// runModelCall is runCall for the models in other packages.
+// runModelCall is runCallUnderLock for the models in other packages.
 func (c *Cluster) runModelCall(ctx context.Context, in simenv.Call, effect func(*simenv.Call) error) error {
 	call := Call{Op: Op(in.Op), Host: in.Host, Name: in.Name, Detail: in.Detail, Writes: in.Writes}
 	return c.runCallUnderLock(ctx, call, func(call *Call) error {

@@ -229,7 +229,7 @@ func (m *Machine) checkParentDir(op, name string) error {
 	return nil
 }
 
-// CreateFile simulates open(2) with O_CREAT. Create makes a missing file with the given mode, and empties an existing one if
+// CreateFile simulates open(2) with O_CREAT. CreateFile makes a missing file with the given mode, and empties an existing one if
 // truncate is set. Kernel files and block devices are refused.
 func (m *Machine) CreateFile(name string, mode fs.FileMode, truncate bool) error {
 	m.c.mu.Lock()

@@ -62,7 +62,7 @@ func (p *Prediction) RefusalError() error {
 }
 
 // PredictDrain tells what [Drain] would do with each pod of a node: which pods would be refused, which would have to wait for their
-// disruption budgets, and which would lose local data. Predict only reads. Options: [WithPolicy], [WithTimeout], [WithPollInterval],
+// disruption budgets, and which would lose local data. PredictDrain only reads. Options: [WithPolicy], [WithTimeout], [WithPollInterval],
 // [SkipStrandedPods].
 //
 // A budget is reported as blocking when it currently allows fewer disruptions than it covers pods on this node. The drain may

@@ -29,9 +29,9 @@ func HasRejoined(ctx context.Context, api Nodes, m NodeSnapshot) (ok bool, why s
 
 // AwaitAndRestoreNode waits until the node has registered again, restores the snapshot m, and waits until the node is ready. Options: [WithTimeout], [WithPollInterval].
 //
-// Rejoin restores missing labels and taints, and another owner's cordon, as soon as the node registers, so that no pod starts on a node that should not run it. Missing annotations are restored once the node is ready. Rejoin does not restore taints that the control plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which network plugins, volume plugins and kubeadm record their own state. The new Node keeps its own labels, annotations and taints.
+// AwaitAndRestoreNode restores missing labels and taints, and another owner's cordon, as soon as the node registers, so that no pod starts on a node that should not run it. Missing annotations are restored once the node is ready. AwaitAndRestoreNode does not restore taints that the control plane sets (node.kubernetes.io/…, node.cloudprovider.kubernetes.io/…), or annotations in which network plugins, volume plugins and kubeadm record their own state. The new Node keeps its own labels, annotations and taints.
 //
-// If m has no UID, no Node was removed, and Rejoin accepts any registration.
+// If m has no UID, no Node was removed, and AwaitAndRestoreNode accepts any registration.
 //
 // Errors: Timeout with the last observed state, and those of the API.
 func AwaitAndRestoreNode(ctx context.Context, api API, m NodeSnapshot, opts ...Option) error {

@@ -77,7 +77,7 @@ func contextEndedError(ctx context.Context, last error) error {
 	return lifecycle.KindOf(ctx.Err()).Errorf("%w; the server's last answer: %w", ctx.Err(), last)
 }
 
-// patchNodeWithRetry reads the node, calls f for a patch, and applies the patch. After a Conflict or a lost response, updateNode starts again. f returns nil when nothing is left to change.
+// patchNodeWithRetry reads the node, calls f for a patch, and applies the patch. After a Conflict or a lost response, patchNodeWithRetry starts again. f returns nil when nothing is left to change.
 func patchNodeWithRetry(ctx context.Context, api Nodes, node string, o options, f func(Node) (*NodePatch, error)) (Node, error) {
 	const maxConflicts = 10
 	conflicts := 0

@@ -122,7 +122,7 @@ func (r *factReader) readBackupState(ctx context.Context) (err error) {
 	return err
 }
 
-// readIdentityAndBackupState is readIdentity and readFiles for a node that need not answer.
+// readIdentityAndBackupState is readIdentity and readBackupState for a node that need not answer.
 func (r *factReader) readIdentityAndBackupState(ctx context.Context) error {
 	silent := r.newMachine().CheckReachable(ctx)
 	if silent == nil {

@@ -128,7 +128,7 @@ type Permitter interface {
 	CheckWritePermitted(ctx context.Context, bmc BMC) error
 }
 
-// CheckWritePermitted returns the error with which ctl would refuse a write to bmc now. Call CheckPermitted before draining or erasing a node
+// CheckWritePermitted returns the error with which ctl would refuse a write to bmc now. Call it before draining or erasing a node
 // that must be restarted afterwards. A ctl that is no [Permitter] permits every write. Errors are those of [Guard].
 func CheckWritePermitted(ctx context.Context, ctl Controller, bmc BMC) error {
 	if p, ok := ctl.(Permitter); ok {

@@ -25,7 +25,7 @@ const abandonedAge = 24 * time.Hour
 // ago, by the server's clock: choose more than the longest upload takes. Only uploads under Config.Prefix are aborted, or under
 // "ncn-backups/" if the prefix is empty. Put does the same for uploads older than a day.
 //
-// On MinIO, Sweep finds no uploads, because MinIO lists uploads only by their exact key. MinIO removes old uploads itself.
+// On MinIO, SweepStaleUploads finds no uploads, because MinIO lists uploads only by their exact key. MinIO removes old uploads itself.
 func (s *Store) SweepStaleUploads(ctx context.Context, olderThan time.Duration) (int, error) {
 	n, err := s.abortStaleUploads(ctx, olderThan)
 	return n, lifecycle.WrapOp(err, "s3store.Sweep")

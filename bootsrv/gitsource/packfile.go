@@ -136,7 +136,7 @@ func (o *objectStore) applyDelta(base *object, d delta) (*object, error) {
 	return &object{base.kind, data}, nil
 }
 
-// addAndResolveDeltas stores an object, and applies the deltas that waited for it. addObject uses a loop instead of recursion, because chains of
+// addAndResolveDeltas stores an object, and applies the deltas that waited for it. addAndResolveDeltas uses a loop instead of recursion, because chains of
 // deltas may be long.
 func (o *objectStore) addAndResolveDeltas(at int64, first *object) error {
 	type placed struct {

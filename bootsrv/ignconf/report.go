@@ -44,7 +44,7 @@ func formatReportEntry(e report.Entry) string {
 	return strings.Join(where, ", ") + ": " + sanitizeMessage(e.Message)
 }
 
-// errorFromReport returns an error with the first fatal entries of a parser's report, or else err. reportError returns nil if there are
+// errorFromReport returns an error with the first fatal entries of a parser's report, or else err. errorFromReport returns nil if there are
 // neither.
 func errorFromReport(r report.Report, err error) error {
 	const shown = 3

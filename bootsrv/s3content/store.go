@@ -124,7 +124,7 @@ func (c *Content) uploadIfAbsent(ctx context.Context, key string, file io.ReadSe
 	return err
 }
 
-// contentMD5UnlessPlainHTTP returns the Content-MD5 of a body, which every store checks. Over plain HTTP, contentMD5 returns nil, because the
+// contentMD5UnlessPlainHTTP returns the Content-MD5 of a body, which every store checks. Over plain HTTP, contentMD5UnlessPlainHTTP returns nil, because the
 // signature covers the body.
 func (c *Content) contentMD5UnlessPlainHTTP(sum string) *string {
 	if strings.HasPrefix(c.cfg.Endpoint, "http://") {

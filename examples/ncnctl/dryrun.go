@@ -12,7 +12,7 @@ import (
 	"github.com/ncnkit/lifecycle/job/rollout"
 )
 
-// runAndPrintDryRun prints the consequences of a request, its schedule, and the verdict on each step. dryRun
+// runAndPrintDryRun prints the consequences of a request, its schedule, and the verdict on each step. runAndPrintDryRun
 // returns an error if a host or a step would be refused.
 func (a *app) runAndPrintDryRun(ctx context.Context, jobs *job.Service, p *rollout.Rollout, r jobReview, each time.Duration) error {
 	p.Policy.MaxConcurrent = cmp.Or(r.maxConcurrent, p.Policy.MaxConcurrent)

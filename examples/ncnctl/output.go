@@ -37,7 +37,7 @@ func replaceOptionNamesWithFlags(s string) string {
 }
 
 // translateAndSanitizeLine prepares a text of the library for one line of output. The text may come from a node or a
-// service, so sanitizeLine replaces all characters that could control a terminal.
+// service, so translateAndSanitizeLine replaces all characters that could control a terminal.
 func translateAndSanitizeLine(s string) string {
 	return strings.Map(func(r rune) rune {
 		switch {

@@ -215,7 +215,7 @@ func (c *Cluster) Snapshot(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// runIfQuorum runs an effect with the lock held, or returns Unavailable without a quorum. Like a real client, runCall first waits for
+// runIfQuorum runs an effect with the lock held, or returns Unavailable without a quorum. Like a real client, runIfQuorum first waits for
 // paused members.
 func (c *Cluster) runIfQuorum(ctx context.Context, call Call, effect func() error) error {
 	hook := c.Hook

@@ -11,7 +11,7 @@ import (
 	"github.com/ncnkit/lifecycle/power"
 )
 
-// PeerTable has a [Peer] for each address. The zero Table is ready, and safe for concurrent use.
+// PeerTable has a [Peer] for each address. The zero PeerTable is ready, and safe for concurrent use.
 type PeerTable[S any] struct {
 	peers  sync.Map // address -> *Peer[S]
 	closed atomic.Bool

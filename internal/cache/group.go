@@ -10,9 +10,9 @@ import (
 	"github.com/ncnkit/lifecycle/internal/guard"
 )
 
-// SingleFlight runs one fetch at a time for each key. The zero Group is ready, and safe for concurrent use.
+// SingleFlight runs one fetch at a time for each key. The zero SingleFlight is ready, and safe for concurrent use.
 //
-// Unlike singleflight.Group, a Group keeps no memory for callers that have given up. Anybody can
+// Unlike singleflight.Group, a SingleFlight keeps no memory for callers that have given up. Anybody can
 // call a boot server, and a read from a dead NFS server never ends.
 type SingleFlight[K comparable, V any] struct {
 	Limit int // of running fetches; 0 means no limit

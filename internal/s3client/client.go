@@ -119,7 +119,7 @@ func (c *Client) newRetryer(attempts int) aws.Retryer {
 	})
 }
 
-// CallWithKeyRefresh makes one request. If the store refuses the keys and there are other keys, Call repeats the
+// CallWithKeyRefresh makes one request. If the store refuses the keys and there are other keys, CallWithKeyRefresh repeats the
 // request. The errors are those of [ClassifyError] and of the source of the keys.
 func CallWithKeyRefresh[T any](ctx context.Context, c *Client, request func(context.Context) (T, error)) (out T, err error) {
 	send := func(keys aws.Credentials) (T, error) {

@@ -34,7 +34,7 @@ func (j *Journal) Members(ctx context.Context) (members []etcd.Member, err error
 // defaultQuota is the default of etcd's --quota-backend-bytes.
 const defaultQuota = 2 << 30
 
-// SizeAndQuota returns the size of one member's database, and its quota, in bytes. etcd before 3.6 does not report its quota, so Usage then returns etcd's default of 2 GiB. While etcd rejects writes because of its quota, Usage returns the sizes together with the error of such a write.
+// SizeAndQuota returns the size of one member's database, and its quota, in bytes. etcd before 3.6 does not report its quota, so SizeAndQuota then returns etcd's default of 2 GiB. While etcd rejects writes because of its quota, SizeAndQuota returns the sizes together with the error of such a write.
 func (j *Journal) SizeAndQuota(ctx context.Context) (size, quota int64, err error) {
 	err = j.withRetry(ctx, func(ctx context.Context, c *clientv3.Client) error {
 		server := etcdserverpb.NewMaintenanceClient(c.ActiveConnection())

@@ -56,7 +56,7 @@ func (t *Tokens) Token(ctx context.Context, fresh bool) (lifecycle.Secret, error
 	return token, lifecycle.WrapOp(err, "csm.Tokens.Token")
 }
 
-// requestTokenWithRetry gets a token. When Keycloak refuses the secret and Credentials is a cache, fetchToken clears the cached secret and tries
+// requestTokenWithRetry gets a token. When Keycloak refuses the secret and Credentials is a cache, requestTokenWithRetry clears the cached secret and tries
 // once more.
 func (t *Tokens) requestTokenWithRetry(ctx context.Context) (token lifecycle.Secret, end time.Time, err error) {
 	token, end, err = t.requestToken(ctx)

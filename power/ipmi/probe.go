@@ -46,7 +46,7 @@ const (
 )
 
 // ProbeCipherSuites asks a BMC, "host" or "host:port", which cipher suites it lists (Get Channel Cipher Suites, IPMI v2.0 §22.15) and whether
-// it grants a session with cipher suite 0 (RMCP+ Open Session Request, §13.17). Probe sends no user name and no password, and
+// it grants a session with cipher suite 0 (RMCP+ Open Session Request, §13.17). ProbeCipherSuites sends no user name and no password, and
 // does not log in. A session that the BMC grants occupies a slot until it times out, after 60 seconds at most.
 //
 // A BMC that answers the first query and ignores the second twice has refused it.

@@ -41,7 +41,7 @@ func SelectBestFile(names []string, typ, arch, name string) string {
 	return best.file
 }
 
-// parsePackageFileName parses name-version-release.arch.rpm, name_version_arch.deb, and a tar's <stem>[.-_]<arch>. parsePackage returns
+// parsePackageFileName parses name-version-release.arch.rpm, name_version_arch.deb, and a tar's <stem>[.-_]<arch>. parsePackageFileName returns
 // nil for other names.
 func parsePackageFileName(typ, file string) *packageFile {
 	stem, rank, ok := cutExtension(typ, file)

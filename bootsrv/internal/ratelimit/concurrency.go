@@ -10,8 +10,8 @@ import (
 
 const limitShards = 16
 
-// ConcurrencyLimiter limits concurrent requests or connections, in all and per client. A Limiter refuses requests above the limits instead
-// of queueing them, because refused nodes retry, and queued requests could time out. A Limiter is safe for concurrent use.
+// ConcurrencyLimiter limits concurrent requests or connections, in all and per client. A ConcurrencyLimiter refuses requests above the limits instead
+// of queueing them, because refused nodes retry, and queued requests could time out. A ConcurrencyLimiter is safe for concurrent use.
 type ConcurrencyLimiter struct {
 	max, perClient int64
 	used           atomic.Int64

@@ -153,7 +153,7 @@ func (h Host) RestartAndClearNooutStep() lifecycle.Step {
 	}
 }
 
-// RestartUnlessWipedStep is CleanupStep for a plan that is meant to leave a wiped node out of Ceph.
+// RestartUnlessWipedStep is RestartAndClearNooutStep for a plan that is meant to leave a wiped node out of Ceph.
 func (h Host) RestartUnlessWipedStep() lifecycle.Step {
 	s := h.RestartAndClearNooutStep()
 	undo := s.Do

@@ -189,7 +189,7 @@ var (
 	ourArrays = []string{"BOOT", "SQFS", "ROOT", "AUX"}
 )
 
-// SelectForWipe decides which devices a wipe would erase, or refuses. Select is a pure function. Select runs when planning, and again
+// SelectForWipe decides which devices a wipe would erase, or refuses. SelectForWipe is a pure function. SelectForWipe runs when planning, and again
 // right before the erasing, and both selections must be equal.
 func SelectForWipe(devices []Device, role lifecycle.Role) (Selection, error) {
 	own := installationLayoutOfRole(role)
